@@ -75,6 +75,7 @@ from p2pledger.vault.custodian_wire import (
     ShowSummary,
     SlipsReply,
     SummaryReply,
+    TakeFilePart,
     TakeIn,
     TakenRecord,
     TakenReply,
@@ -390,6 +391,13 @@ class CustodianClient:
         """Ingest records atomically: label, encrypt and commit them. It is safe to retry after Unavailable."""
         named = tuple((name, Bytes16(pid)) for name, pid in patients)
         return (await self.links.ask(self.address, TakeIn(data, named, source), TakenReply)).records
+
+    async def take_file_part(
+        self, data: bytes, name: str, records: bytes, patients: Sequence[tuple[str, bytes]]
+    ) -> None:
+        """Store a part of a large file, which these records will list (`TakeFilePart`). It is safe to retry."""
+        following = TakeIn(records, tuple((one, Bytes16(pid)) for one, pid in patients))
+        await self.links.ask(self.address, TakeFilePart(data, name, following), TakenReply)
 
     async def revise(self, data: bytes, patient: tuple[str, bytes], earlier: RecordRef) -> TakenRecord:
         """Ingest a record as the next version of `earlier`. Raises Rejected(E_STATE) if `earlier` is superseded."""

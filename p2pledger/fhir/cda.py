@@ -67,6 +67,8 @@ class ClinicalDocument:
     concepts: dict[Concept, None] = field(default_factory=dict)
     has_entries: bool = False
     has_embedded_files: bool = False
+    is_unstructured: bool = False
+    """Whether its whole body is a file, so that only its header has codes."""
 
 
 def looks_like_xml(start: bytes) -> bool:
@@ -79,10 +81,10 @@ def names_cda_root(start: bytes) -> bool:
     return re.search(rb"<(?:[\w.-]+:)?ClinicalDocument\b", start[:_HEAD_BYTES].replace(b"\0", b"")) is not None
 
 
-def read_cda(chunks: Iterable[bytes]) -> ClinicalDocument | None:
+def read_cda(chunks: Iterable[bytes], *, is_whole: bool = True) -> ClinicalDocument | None:
     """Read the CDA document in an XML file, even from inside an envelope. Return None for any other file.
 
-    Raises InvalidInput if the file is meant to be a CDA document, but cannot be read to its end.
+    Raises InvalidInput if the file is meant to be a CDA document, but cannot be read as far as it is given.
     """
     reader, parser, head, fed = _Reader(), expat.ParserCreate(namespace_separator=" "), b"", 0
     parser.buffer_text = True
@@ -97,7 +99,7 @@ def read_cda(chunks: Iterable[bytes]) -> ClinicalDocument | None:
             fed += len(data)
             if fed - parser.CurrentByteIndex > _TAG_BYTES_MAX:
                 raise InvalidInput(f"it has a tag or comment of more than {_TAG_BYTES_MAX} bytes")
-        parser.Parse(b"", True)
+        parser.Parse(b"", is_whole)
     except (expat.ExpatError, InvalidInput, ValueError, LookupError) as error:  # The last two: an unknown encoding.
         if reader.is_cda or names_cda_root(head):
             reason = str(error) if isinstance(error, expat.ExpatError | InvalidInput) else "its encoding is unknown"
@@ -188,6 +190,7 @@ class _Reader:
 
     def _read_content(self, element: _Element, parent: _Element, attributes: Mapping[str, str]) -> None:
         document, name = self._document, element.name
+        document.is_unstructured |= (name, parent.name, len(self._open)) == ("nonXMLBody", "component", 4)
         document.has_entries |= name == "entry"
         document.has_embedded_files |= name in ("nonXMLBody", "observationMedia") or (
             attributes.get("representation") == "B64"

@@ -9,7 +9,7 @@ and carries the findings in an extension (`with_findings`).
 
 import binascii
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
@@ -17,13 +17,13 @@ from typing import Any
 from p2pledger.fhir.cda import ClinicalDocument, looks_like_xml, read_cda
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.concepts import Concept, concepts
-from p2pledger.fhir.resources import objects_in
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 
-_FINDINGS = "urn:p2pledger:file-findings"
+_FINDINGS, _PART = "urn:p2pledger:file-findings", "urn:p2pledger:file-part"
 _ATTACHMENTS = ("attachment", "Attachment", "content", "presentedForm")
 """The ends of the names of the elements that hold a file. A portrait in `photo` says nothing about care."""
 _CONFIDENTIALITY = coding_of("R")["system"]
@@ -61,11 +61,26 @@ def examine(chunks: Iterable[bytes]) -> Findings:
         if looks_like_xml(start):
             document = read_cda(chain([start], rest))
             return Findings() if document is None else Findings.of_cda(document)
-        if start[:1024].lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"{") and b'"resourceType"' in start:
+        if _looks_like_fhir(start):
             return _of_fhir(chain([start], rest))
     except InvalidInput as error:
         return Findings.of_unreadable(str(error))
     return Findings()
+
+
+def examine_start(start: bytes) -> Findings | None:
+    """Examine the first chunk of a file. Return None if the rest may have further codes."""
+    if not looks_like_xml(start):
+        return None if _looks_like_fhir(start) else Findings()
+    try:
+        document = read_cda([start], is_whole=False)
+    except InvalidInput as error:
+        return Findings.of_unreadable(str(error))
+    return Findings.of_cda(document) if document is not None and document.is_unstructured else None
+
+
+def _looks_like_fhir(start: bytes) -> bool:
+    return start[:1024].lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"{") and b'"resourceType"' in start
 
 
 def may_be_examined(media_type: object) -> bool:
@@ -74,13 +89,26 @@ def may_be_examined(media_type: object) -> bool:
     return not stated or any(word in stated for word in ("xml", "json", "cda", "hl7", "octet-stream"))
 
 
-def with_findings(binary: Resource, findings: Findings) -> dict[str, Any]:
-    """Return a Binary that has the findings in place of its data.
+def files_that_may_have_codes(records: Iterable[ExtractedResource]) -> set[str]:
+    """Return the ids of the files that records point to, except those that they say are scans or the like."""
+    attachments = (one for item in records for one, _ in objects_in(item.resource) if isinstance(one.get("url"), str))
+    return {local_id(one["url"].partition("?")[0]) for one in attachments if may_be_examined(one.get("contentType"))}
 
-    They are one string, so that nothing takes a reference or a patient in the file for one of the record's own.
+
+def with_findings(binary: Resource, findings: Findings, parts: Sequence[str] = ()) -> dict[str, Any]:
+    """Return a Binary that has the findings in place of its data, and the ids of the `parts` that hold that data.
+
+    The findings are one string, so that nothing takes a reference in the file for one of the record's own.
     """
     text = json.dumps([findings.coded, findings.is_examined, findings.problem], separators=(",", ":"))
-    return {**without_content(binary), "_data": {"extension": [{"url": _FINDINGS, "valueString": text}]}}
+    listed = ({"url": _PART, "valueReference": {"reference": f"Binary/{one}"}} for one in parts)
+    return {**without_content(binary), "_data": {"extension": [{"url": _FINDINGS, "valueString": text}, *listed]}}
+
+
+def part_ids(binary: Resource) -> list[str]:
+    """Return the `parts` that `with_findings` was given."""
+    references = (one for one, element in objects_in(binary.get("_data")) if element == "valueReference")
+    return [str(one.get("reference")).removeprefix("Binary/") for one in references]
 
 
 def without_content(binary: Resource) -> dict[str, Any]:

@@ -211,6 +211,10 @@ class LimitsSection(_Section, frozen=True):
     """
     exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024
     """Total size of the bulk exports on disk. Each is kept for a day, unless its client deletes it."""
+    document_mib: Annotated[int, Meta(ge=16, le=2_048)] = 256
+    """The most [file content](../guides/documents.md#large-files) that one request may write or read. While a request
+    lasts, its files are kept encrypted in the gateway's folder.
+    """
     request_s: Seconds = 10.0
     """The time limit for answering one request."""
     decision_s: Seconds = 2.0

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
 from p2pledger import __version__
-from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.definitions import MHD_PARAMETERS, PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
 from p2pledger.moved import names_of
 
@@ -51,6 +51,7 @@ _US_CORE = frozenset({"asserted-date", "description", "discharge-disposition", "
 _US_CORE |= {"race", "ethnicity", "gender-identity"}
 """Parameters that US Core adds to R4. They concern the record itself, so they are passed to a server that has them."""
 _PATCH_FORMATS = ("application/json-patch+json", "application/fhir+json", "application/fhir+xml")
+_MHD = "https://profiles.ihe.net/ITI/MHD"
 _BULK = "http://hl7.org/fhir/uv/bulkdata"
 _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Patient": {
@@ -143,7 +144,7 @@ class Interface:
                 "status": "active",
                 "date": started,
                 "kind": "instance",
-                **({"instantiates": [f"{_BULK}/CapabilityStatement/bulk-data"]} if "Group" in self.operations else {}),
+                **({"instantiates": roles} if (roles := self._standard_roles()) else {}),
                 "software": {"name": "p2pledger gateway", "version": __version__},
                 "implementation": {"description": "Shows what patients' consents allow, and logs it", "url": base},
                 "fhirVersion": "4.0.1",
@@ -164,6 +165,15 @@ class Interface:
                 ],
             }
         ).encode()
+
+    def _standard_roles(self) -> list[str]:
+        """Return the published CapabilityStatements that the interface implements."""
+        roles = [f"{_BULK}/CapabilityStatement/bulk-data"] if "Group" in self.operations else []
+        if self.types.keys() >= {"Binary", "DocumentReference", "List"}:
+            roles.append(f"{_MHD}/CapabilityStatement/IHE.MHD.DocumentResponder")
+            if "transaction" in self.bundles and "create" in self.types["DocumentReference"].interactions:
+                roles.append(f"{_MHD}/CapabilityStatement/IHE.MHD.DocumentRecipient")
+        return roles
 
     def _describe_type(self, name: str, one: ResourceSupport) -> dict[str, Any]:
         found: dict[str, Any] = {
@@ -212,6 +222,7 @@ def _without_patient_index(types: Mapping[str, ResourceSupport]) -> Mapping[str,
     return {**types, "Patient": replace(types["Patient"], parameters=parameters)}
 
 
+_BINARY = ResourceSupport(("read",), {}, source="attachment")
 _LEDGER_TYPES = {
     "AuditEvent": ResourceSupport(("search-type",), _local_parameters("AuditEvent"), source="ledger"),
     "Consent": ResourceSupport(
@@ -222,7 +233,7 @@ _OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if n
 
 OVERLAY = Interface(
     {name: _with_upstream_writes(name, one) for name, one in _OVERLAY.items()}
-    | {"Binary": ResourceSupport(("read",), {}, source="attachment"), **_LEDGER_TYPES},
+    | {"Binary": replace(_BINARY, interactions=("read", "create")), **_LEDGER_TYPES},
     operations={
         **_OPERATIONS,
         "Patient": {**_OPERATIONS["Patient"], "export": f"{_BULK}/OperationDefinition/patient-export"},
@@ -243,18 +254,20 @@ VAULT = Interface(
         for name, served in _OVERLAY.items()
         if name != "Provenance"
     }
-    | _LEDGER_TYPES,
+    | {"Binary": _BINARY, **_LEDGER_TYPES},
     bundles=BUNDLE_TYPES,
 )
 """The interface in vault mode, where every record is part of a chart, including organisations and practitioners.
 
-Stored Provenance and Binary records are not served, because nothing here checks the records that they belong to.
+Stored Provenance records are not served, because nothing here checks the records that they belong to. A Binary can be
+created only in a transaction.
 """
 SHARED_TYPES = frozenset(OVERLAY.chart_types) - {"Provenance"}
 """The types that a gateway serves to other members. A Provenance could reveal a hidden record that it describes."""
 REMOTE = Interface(
     _without_patient_index(
         {name: replace(_OVERLAY[name], interactions=("read", "search-type")) for name in _FEDERATED}
+        | {"Binary": _BINARY}
     ),
     bundles=(),
     operations={
@@ -296,9 +309,10 @@ def _common(
     if "searchParam" not in listed_types:
         return replace(one, interactions=interactions)
     listed = {str(each.get("name")): str(each.get("type")) for each in (*for_all_types, *listed_types["searchParam"])}
-    own = (
+    own: tuple[str, ...] = (
         ("_id", "identifier") if listed_types["type"] == "Patient" else ("_id", "patient")
     )  # The gateway resolves these.
+    own += (*MHD_PARAMETERS.get(listed_types["type"], ()),)
     parameters = {name: kind for name, kind in one.parameters.items() if name in listed or name in own}
     added = {name: kind for name, kind in listed.items() if name in _US_CORE and kind in ("token", "date")}
     return replace(one, interactions=interactions, parameters=parameters | added)

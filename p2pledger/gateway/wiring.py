@@ -41,6 +41,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.federation.discovery import PatientFinder
 from p2pledger.gateway.federation.guests import Guests
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
@@ -195,6 +196,11 @@ class GatewaySetup:
             self.folder / "exports", self.now_s, ExportLimits(size=self.config.limits.exports_mib * 2**20)
         )
 
+    @property
+    def file_space(self) -> FileSpace:
+        """Where requests hold large files."""
+        return FileSpace(self.folder, self.config.limits.document_mib * 2**20)
+
     def outgoing(self) -> Outgoing:
         """Load the proxy's login and the certificates for requests to other servers. Raise ConfigError."""
         return load_outgoing(self.config.outgoing, self.folder)
@@ -215,7 +221,8 @@ class GatewaySetup:
         async with client(limits.upstream_s, auth, outgoing) as own:
             cache = RecordCache(limits.memory_mib * 2**20 // 8)
             base, traits = settings.upstream.rstrip("/"), settings.server_settings().traits()
-            yield Upstream(own, base, limits.records, cache=cache, public_base=self.urls.base, traits=traits)
+            upstream = Upstream(own, base, limits.records, cache=cache, public_base=self.urls.base, traits=traits)
+            yield replace(upstream, file_space=self.file_space)
 
 
 @dataclass(frozen=True, slots=True)
@@ -305,6 +312,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             smart_capabilities=config.tokens.smart_capabilities,
             has_cors=bool(config.cors_origins),
             details=details,
+            file_space=setup.file_space,
         )
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
@@ -362,7 +370,12 @@ def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter
     There are no extra routes: other members ask the vault service.
     """
     directory = parts.directory
-    records = VaultReader(list(_custodians(setup, parts.links, directory.custodian)), directory, parts.sessions)
+    records = VaultReader(
+        list(_custodians(setup, parts.links, directory.custodian)),
+        directory,
+        parts.sessions,
+        file_space=setup.file_space,
+    )
     return records, VaultWriter(directory, records, VersionSupport(directory.ledger), setup.urls.base), []
 
 
@@ -387,7 +400,8 @@ def _sources(
         _OTHERS_SHARE * config.limits.request_s,
     )
     remotes = [
-        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream) for one in setup.remotes
+        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream, file_space=setup.file_space)
+        for one in setup.remotes
     ]
     others = [
         ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), timeout_s)
@@ -399,7 +413,7 @@ def _sources(
     ):
         if vault.people:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
-            vault_reader = VaultReader([vault], directory, parts.sessions)
+            vault_reader = VaultReader([vault], directory, parts.sessions, file_space=setup.file_space)
             others.append(
                 ChartSource(title, vault.custodian.organisation, vault_reader, None, Aliases(name, None), timeout_s)
             )

@@ -1,7 +1,7 @@
 """Limit the memory that all requests together may use, and drain unwanted request bodies.
 
 The rest of an oversized body is read and discarded before the error is sent, because clients do not read a response
-while they are still sending.
+while they are still sending. A body that is too long for that gets its error first, for the clients that do.
 """
 
 from collections.abc import Iterator
@@ -16,6 +16,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from p2pledger.http.errors import BUSY, TOO_MANY, RequestError
 
 DRAIN_BYTES_MAX, DRAIN_S = 128 * 1024 * 1024, 30.0
+_LATE_DRAIN_BYTES_MAX = 1024 * 1024 * 1024
 _account: ContextVar["_Account | None"] = ContextVar("account", default=None)
 
 
@@ -81,9 +82,16 @@ class MemoryLimit:
             return
         body = _Body(receive, any(name in (b"content-length", b"transfer-encoding") for name, _ in scope["headers"]))
 
+        length = next((value for name, value in scope["headers"] if name == b"content-length"), b"")
+        is_huge = length.isdigit() and int(length[:20]) > DRAIN_BYTES_MAX
+
         async def answer(message: Message) -> None:
-            if message["type"] == "http.response.start":
-                await body.drain()
+            if message["type"] == "http.response.start" and not is_huge:
+                await body.drain(DRAIN_BYTES_MAX)
+            elif message["type"] == "http.response.body" and is_huge and not message.get("more_body"):
+                await send({**message, "more_body": True})
+                await body.drain(_LATE_DRAIN_BYTES_MAX)
+                message = {"type": "http.response.body"}
             await send(message)
 
         with self.budget.account():
@@ -101,11 +109,11 @@ class _Body:
         self._has_more = message["type"] == "http.request" and message.get("more_body", False)
         return message
 
-    async def drain(self) -> None:
+    async def drain(self, bytes_max: int) -> None:
         """Read and discard the rest of the body. Past the size or time limit, give up and let the connection break."""
         if not self._has_more:
             return
-        left = DRAIN_BYTES_MAX
+        left = bytes_max
         with trio.move_on_after(DRAIN_S):
             while self._has_more and left > 0:
                 left -= len((await self.receive()).get("body", b""))

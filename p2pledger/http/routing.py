@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from p2pledger.http.outgoing import DIRECT, Outgoing, Route
-from p2pledger.http.transport import CONNECTIONS_MAX, IDLE_MAX, IDLE_S, PooledTransport
+from p2pledger.http.transport import CONNECTIONS_MAX, IDLE_MAX, IDLE_S, WAIT_S, PooledTransport
 from p2pledger.network.tracing import HEADER, call_span, current_traceparent, record_http_status
 
 _CLOSE_S = 1.0
@@ -58,7 +58,8 @@ class _LibraryPool(httpx2.AsyncBaseTransport):
         self._slots = trio.Semaphore(CONNECTIONS_MAX)
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
-        request.extensions["timeout"] = httpx2.Timeout(self._timeout_s).as_dict()
+        wait_s = max(self._timeout_s, request.extensions.get(WAIT_S, 0))
+        request.extensions["timeout"] = httpx2.Timeout(wait_s, connect=self._timeout_s).as_dict()
         with trio.move_on_after(self._timeout_s) as waiting:
             await self._slots.acquire()
         if waiting.cancelled_caught:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
 from math import inf
+from typing import NamedTuple
 
 import httptools
 import httpx2
@@ -21,6 +22,8 @@ from p2pledger.network.tracing import HEADER, call_span, current_traceparent, re
 CONNECTIONS_MAX, IDLE_MAX = 100, 32
 IDLE_S = 4.0
 """How long an idle connection is reused. Many servers close one after five seconds."""
+WAIT_S = "wait_s"
+"""The extension of a request that allows its server more than the usual time for each wait."""
 _OVERHEAD_BYTES_MAX = 128 * 1024
 """The most bytes that a server may send in a row that are not part of the body, such as headers."""
 _TOKEN, _VALUE = re.compile(rb"[-!#$%&'*+.^_`|~0-9A-Za-z]+"), re.compile(rb"[^\x00\r\n]*")
@@ -29,8 +32,16 @@ Origin = tuple[str, str, int]
 """A scheme, a host and a port."""
 
 
+class _Sent(NamedTuple):
+    method: str
+    data: bytes
+    """The head, and the body if that is in memory."""
+    streamed: httpx2.AsyncByteStream | None = None
+    wait_s: float = 0
+
+
 class PooledTransport(httpx2.AsyncBaseTransport):
-    """Sends requests whose bodies are in memory. `timeout_s` limits each wait for the server."""
+    """Sends requests, of which a streamed one must state its length. `timeout_s` limits each wait for the server."""
 
     def __init__(self, tls: ssl.SSLContext, timeout_s: float) -> None:
         self._tls, self._timeout_s = tls, timeout_s
@@ -43,7 +54,10 @@ class PooledTransport(httpx2.AsyncBaseTransport):
             if parent := current_traceparent():
                 request.headers[HEADER] = parent
             head = _head(request.method.encode(), request.url.raw_path, _header_lines(request.headers.raw))
-            reply = await self._send(_origin(request.url), request.method, head + request.content)
+            streamed = None if isinstance(request.stream, httpx2.ByteStream) else request.stream
+            assert streamed is None or isinstance(streamed, httpx2.AsyncByteStream)
+            data, wait_s = head + (request.content if streamed is None else b""), request.extensions.get(WAIT_S, 0)
+            reply = await self._send(_origin(request.url), _Sent(request.method, data, streamed, wait_s))
             record_http_status(reply.status)
             return httpx2.Response(reply.status, headers=reply.headers, stream=reply)
 
@@ -53,11 +67,11 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         with call_span("HTTP"):
             if parent := current_traceparent():
                 lines += _header_lines([(HEADER.encode(), parent.encode())])
-            reply = await self._send(origin, "GET", _head(b"GET", target.encode(), lines))
+            reply = await self._send(origin, _Sent("GET", _head(b"GET", target.encode(), lines)))
             record_http_status(reply.status)
             return reply
 
-    async def _send(self, origin: Origin, method: str, data: bytes) -> "Reply":
+    async def _send(self, origin: Origin, sent: _Sent) -> "Reply":
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._slots.value:
             self._slots.acquire_nowait()
@@ -67,11 +81,11 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         try:
             if (link := self._reusable(origin)) is not None:
                 try:
-                    return await self._exchange(link, method, data)
+                    return await self._exchange(link, sent)
                 except httpx2.NetworkError:  # The server may have closed the idle connection at this very moment.
-                    if method != "GET":
+                    if sent.method != "GET":
                         raise
-            return await self._exchange(await self._connect(origin), method, data)
+            return await self._exchange(await self._connect(origin), sent)
         except BaseException:
             self._slots.release()
             raise
@@ -80,14 +94,19 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         while self._idle:
             self._idle.pop().socket.close()
 
-    async def _exchange(self, link: "_Link", method: str, data: bytes) -> "Reply":
-        reply = Reply(link, method, self._timeout_s, self._release)
+    async def _exchange(self, link: "_Link", sent: _Sent) -> "Reply":
+        data, timeout_s = sent.data, max(self._timeout_s, sent.wait_s)
+        reply = Reply(link, sent.method, timeout_s, self._release)
         try:
-            with _within(self._timeout_s) as limit:
+            with _within(timeout_s) as limit:
                 for start in range(0, len(data), RECEIVE_BYTES):
                     await link.stream.send_all(data[start : start + RECEIVE_BYTES])
                     if len(data) > RECEIVE_BYTES:
-                        limit.relative_deadline = self._timeout_s
+                        limit.relative_deadline = timeout_s
+                if sent.streamed is not None:
+                    async for chunk in sent.streamed:
+                        await link.stream.send_all(chunk)
+                        limit.relative_deadline = timeout_s
                 while not reply.status:
                     await reply.receive()
         except BaseException:

@@ -47,6 +47,7 @@ SLIPS_MAX = 1_024
 PROPOSALS_MAX = 16
 """The most consents that can await one patient's signature."""
 DATA_BYTES_MAX = 16 * 1024 * 1024
+FILE_PART_BYTES_MAX = 6 * 1024 * 1024
 """The most record data in one request."""
 PATIENTS_MAX = 32
 """The most patients whose records can be ingested in one request."""
@@ -119,6 +120,20 @@ class TakeIn(Record, frozen=True, tag=11):
     """
     source: Annotated[str, Meta(max_length=512)] = ""
     """The address of the server that assigned the records' ids, if the records do not say."""
+
+
+class TakeFilePart(Record, frozen=True, tag=305):
+    """Store one part of a file that is too large for a record, before the records that list it. Reply: TakenReply.
+
+    The part gets the labels that its Binary will get. The request is idempotent, and fails as `TakeIn` would for those
+    records. Release 0.3.0 and earlier refuse it with E_FORMAT.
+    """
+
+    data: Annotated[bytes, Meta(min_length=1, max_length=FILE_PART_BYTES_MAX)]
+    name: Name
+    """The id under which a Binary among the records lists the part."""
+    records: TakeIn
+    """The request that will follow the parts, with findings in place of all files. Nothing of it is stored yet."""
 
 
 class Enrol(Record, frozen=True, tag=12):
@@ -370,6 +385,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | ListCards
     | FindPerson
     | TakeIn
+    | TakeFilePart
     | Enrol
     | CosignEmergency
     | AskNode

@@ -13,8 +13,8 @@ _NEVER_SHOW_RECORDS = ("/metadata", "/.well-known/smart-configuration", "DELETE 
 _MAIN_MODES = ("overlay", "vault")
 """The other modes combine the same routes and sources, and have fewer cases."""
 _NOT_SERVED = {
-    "at": ("/_history", "/_history/{version}", "/Binary/{id}"),
-    "vault": ("/Binary/{id}",),
+    "at": ("/_history", "/_history/{version}"),
+    "vault": ("POST /Binary",),
 }
 """Routes that a mode has only to refuse every request."""
 

@@ -11,7 +11,7 @@ from tests.privacy.oracle import queries
 from tests.privacy.oracle.readers import SERVICE, Caller, Scope
 from tests.privacy.oracle.records import DIRECTORY
 from tests.privacy.oracle.resource_types import PATIENT_ELEMENTS
-from tests.privacy.oracle.steps import Ask, Case
+from tests.privacy.oracle.steps import Ask, Case, Store
 
 pytestmark = pytest.mark.slow
 
@@ -44,9 +44,19 @@ def _form(ask):
         form += [query.name.startswith("Binary"), bool(query.version)]
     if isinstance(query, queries.Update) and not query.in_transaction:
         form += [query.how, query.is_conditional]
+    if isinstance(query, queries.Create):
+        form.append(query.record.type == "Binary")
     if isinstance(query, queries.Plain):
         form.append(query.path if "rec" not in query.path and "?" not in query.path else "")
     return type(query), ask.via == "batch" and isinstance(query, queries.Search), *form
+
+
+def _reads_of_files(case):
+    """Return the steps that store files and fetch them, which takes a search before the read."""
+    stores = [one for one in case.steps if isinstance(one, Store) and one.records[-1].labelled_by == "document"]
+    caller, patient = Caller(SERVICE, (Scope("system"),)), stores[-1].records[0].chart
+    search = queries.Search("DocumentReference", patient if case.start.settings.mode == "at" else "ann")
+    return [stores[-1], Ask(caller, search), Ask(caller, queries.Read(stores[-1].records[0].name))]
 
 
 @cache
@@ -57,6 +67,7 @@ def _tour(mode):
     forms = {_form(ask): ask for ask in asks if "twin" not in repr(ask)}
     asks = sorted(forms.values(), key=lambda ask: isinstance(ask.query, queries.Subscriptions))
     asks = [replace(one, caller=Caller(SERVICE, (Scope("system"),))) for one in asks if one.via != "portal"]
+    asks += _reads_of_files(cases[0])
     settings = replace(cases[0].start.settings, policy="all-normal", limits=(), **_VARIANTS[mode])
     return play(Case(replace(cases[0].start, settings=settings), tuple(asks)))
 

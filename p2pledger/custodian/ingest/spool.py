@@ -35,6 +35,10 @@ class Spool:
         self._nonce_bytes = len(nonce)
         return place
 
+    def close(self) -> None:
+        """Delete the file."""
+        self._file.close()
+
     def get(self, place: int) -> bytes:
         """Return the data that `put` stored at this position."""
         self._file.seek(place)

@@ -50,6 +50,8 @@ def _is_in(window: RecordWindow, record: AllowedRecord) -> bool:
         record.resource_class in window.classes
         and (not window.types or record.resource_type in window.types)
         and window.resource_id in (None, record.resource_id)
+        # A file that is filed with its document is opened from there, and is no entry of its own.
+        and (bool(window.types) or (record.resource_class, record.resource_type) != ("document", "Binary"))
     )
 
 

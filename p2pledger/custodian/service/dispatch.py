@@ -89,6 +89,7 @@ from p2pledger.vault.custodian_wire import (
     ShowAccess,
     ShowSummary,
     SlipsReply,
+    TakeFilePart,
     TakeIn,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
@@ -258,8 +259,8 @@ class CustodianDispatcher:
             case ListIdentifiers():
                 named = await trio.to_thread.run_sync(self._people.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
-            case TakeIn():
-                return await self._intake.take(request)
+            case TakeIn() | TakeFilePart():
+                return await (self._intake.take(request) if isinstance(request, TakeIn) else self._intake.part(request))
             case ReviseRecord():
                 return await self._intake.revise(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():

@@ -18,7 +18,7 @@ from p2pledger.custodian.ingest.chart_labels import Arrival, ChartLabeller, Fact
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
 from p2pledger.custodian.ingest.context import ingest_context
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
-from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
 from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
 from p2pledger.custodian.ingest.seal import (
     IngestContext,
@@ -29,7 +29,9 @@ from p2pledger.custodian.ingest.seal import (
 )
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.service.patient_index import PeopleTable, Person, identifiers_in
+from p2pledger.fhir.file_contents import part_ids, without_content
 from p2pledger.fhir.meta import with_meta
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.batches import RecordedBatch
@@ -41,7 +43,7 @@ from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.version_history import Lineage
-from p2pledger.vault.custodian_wire import ReviseRecord, TakeIn, TakenRecord, TakenReply
+from p2pledger.vault.custodian_wire import ReviseRecord, TakeFilePart, TakeIn, TakenRecord, TakenReply
 from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
@@ -113,6 +115,36 @@ class RecordIntake:
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
+
+    async def part(self, request: TakeFilePart) -> TakenReply:
+        """Ingest one part of a large file. Raises like `take`."""
+        charts = await trio.to_thread.run_sync(_read, request.records)
+        name, records, place = await trio.to_thread.run_sync(_listing_part, charts, request.name)
+        pid = dict(request.records.patients)[name]
+        async with self._slots, self._locked(pid):
+            patient = await self._patient(pid)
+            context = await self._ingest_context(request.records, [patient])
+            found = await trio.to_thread.run_sync(self._plan_part, request, (records, place), patient, context)
+            await trio.to_thread.run_sync(self._store, found)
+            await self._commit(found)
+            return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
+
+    def _plan_part(
+        self, request: TakeFilePart, binary: tuple[ChartPart, int], patient: Patient, context: IngestContext
+    ) -> _PlannedBatches:
+        """Prepare a part, to be labelled and filed like the Binary at this position among the records."""
+        records, place = binary
+        items, digest = [*records.items], sha256(request.name.encode() + sha256(request.data))
+        resource = {**without_content(items[place].resource), "id": request.name}
+        item = ExtractedResource(len(items), request.data, resource, media_type="application/octet-stream")
+        part = replace(records, items=[*items, item], digest=digest, taken=[(len(items), None)])
+        found = _PlannedBatches([batch_id_of(part, context, patient)])
+        if not self.vault.has_batch(found.batches[0]):
+            judged = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, items, ()).judged
+            labels = context.as_stored(judged).labels
+            judged = LabellingResult([*labels, labels[place]], frozenset())
+            found.fresh.append(prepare_part(replace(part, judged=judged), context, patient))
+        return found
 
     def _locked(self, pid: bytes) -> AbstractAsyncContextManager[None]:
         """Lock a chart, so that the version that a record supersedes cannot change during a request."""
@@ -260,6 +292,16 @@ class RecordIntake:
             for manifest in map(self.vault.manifest, batches)
             for entry in manifest.entries
         )
+
+
+def _listing_part(charts: Charts, name: str) -> tuple[str, ChartPart, int]:
+    """Return the patient, the records and the position of the Binary that lists a part. Raises Rejected."""
+    for patient in charts.patients:
+        for records in charts.parts(patient):
+            for place, item in enumerate(records.items):
+                if item.resource_type == "Binary" and name in part_ids(item.resource):
+                    return patient, records, place
+    raise Rejected(Code.E_FHIR_INVALID, "no Binary among the records lists this part")
 
 
 def _read(request: TakeIn) -> Charts:

@@ -10,6 +10,7 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import Message
 
+from p2pledger.gateway.api.streaming import TOO_LARGE_TO_EMBED, StreamedResponse
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.writes.sent_bundles import SentEntry
 from p2pledger.http.errors import FHIR_JSON
@@ -52,6 +53,8 @@ class BatchDispatcher:
             match, more = route.matches(scope)
             if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # Batches cannot be nested.
                 response: Response = await route.endpoint(Request({**scope, **more}, receive))
+                if isinstance(response, StreamedResponse) and entry.request.method != "HEAD":
+                    return Response(TOO_LARGE_TO_EMBED.body, TOO_LARGE_TO_EMBED.status, media_type=FHIR_JSON)
                 is_head = entry.request.method == "HEAD" and response.status_code < 400
                 return Response(b"", response.status_code, response.headers) if is_head else response
             fault = NO_METHOD if match is Match.PARTIAL else fault
@@ -71,7 +74,7 @@ class BatchDispatcher:
             b"if-modified-since": entry.request.if_modified_since,
         }
         headers += [(name, value.encode()) for name, value in conditions.items() if value is not None]
-        headers.append((b"accept", FHIR_JSON.encode()))
+        headers += [(b"accept", FHIR_JSON.encode()), (b"content-type", FHIR_JSON.encode())]
         # The Bundle has one format, whichever its entries ask for.
         query = "&".join(one for one in url.query.split("&") if unquote(one.partition("=")[0]) != "_format").encode()
         about = {"method": entry.request.method, "path": path, "raw_path": path.encode(), "query_string": query}

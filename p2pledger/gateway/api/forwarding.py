@@ -6,8 +6,8 @@ They talk over socket pairs, which have no address that another program could co
 
 import socket
 from array import array
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from typing import Any, TypeAlias
 
 import msgspec
@@ -17,6 +17,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Message
 
+from p2pledger.gateway.api.streaming import StreamedResponse
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import MemoryBudget
 from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
@@ -65,6 +66,9 @@ class Forwarding:
             await link.send((endpoint, {name: request.scope[name] for name in _SCOPE if name in request.scope}))
             while (reply := await link.receive()) is None:
                 await link.send(await request.receive())
+            if reply[0] is None:  # The body follows in chunks. The connection ends with them.
+                chunks, link = link.chunks(), None
+                return StreamedResponse(chunks, *reply[1:])
             if len(idle) < _IDLE_MAX:
                 idle.append(link)
                 link = None
@@ -138,7 +142,22 @@ class _Link:
         if self._is_pulling:  # The request timed out. Its pending chunk must not be read as the next request.
             await self.receive()
             self._is_pulling = False
-        await self.send((response.body, response.status_code, dict(response.headers)))
+        if not isinstance(response, StreamedResponse):
+            await self.send((response.body, response.status_code, dict(response.headers)))
+            return
+        async with aclosing(response.chunks):
+            await self.send((None, response.status_code, dict(response.headers)))
+            async for chunk in response.chunks:
+                await self.send(chunk)
+        await self.send(None)
+
+    async def chunks(self) -> AsyncGenerator[bytes, None]:
+        """Yield the body of a streamed response, and close the connection."""
+        try:
+            while (chunk := await self.receive()) is not None:
+                yield chunk
+        finally:
+            self.close()
 
     def close(self) -> None:
         self._stream.socket.close()

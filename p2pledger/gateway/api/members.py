@@ -7,11 +7,13 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.handlers import Authenticate, read_body
 from p2pledger.gateway.api.middleware import Middleware
-from p2pledger.gateway.api.responses.members import chart_page_reply, message_reply, records_page_reply
+from p2pledger.gateway.api.responses.members import chart_page_reply, file_reply, message_reply, records_page_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.federation.discovery import PatientFinder
+from p2pledger.gateway.federation.files import FILE_PATH
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.operations.member_requests import MemberRequests
+from p2pledger.gateway.requests import unsupported
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.federation_wire import (
     CHART_PATH,
@@ -40,12 +42,19 @@ class MemberRoutes:
     def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
         handlers = {CHART_PATH: self._chart, PATH: self._chart_for_old_release, FIND_PATH: self._find}
+        handlers[FILE_PATH] = self._file
         return [Route(path + at, middleware.wrap(handler, at), methods=["POST"]) for at, handler in handlers.items()]
 
     async def _chart(self, request: HttpRequest) -> HttpReply:
         ask, colleague = await self._read_signed(AskChart, request)
         found = await self.records.answer(ask, await self.guests.requester(ask.search, colleague))
         return message_reply(found) if isinstance(found, ChartOffer) else chart_page_reply(self.urls, found)
+
+    async def _file(self, request: HttpRequest) -> HttpReply:
+        ask, colleague = await self._read_signed(AskChart, request)
+        if ask.search.types != ("Binary",):
+            raise unsupported("_type")
+        return file_reply(self.urls, await self.records.answer(ask, await self.guests.requester(ask.search, colleague)))
 
     async def _chart_for_old_release(self, request: HttpRequest) -> HttpReply:
         search, colleague = await self._read_signed(AskRecords, request)

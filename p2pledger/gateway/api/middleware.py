@@ -19,6 +19,7 @@ from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
 from p2pledger.gateway.api.responses.formats import formatted, media_type_for
 from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
+from p2pledger.gateway.api.streaming import StreamedResponse, one_by_one, time_limit_s
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_FOUND, TOO_SLOW, fault_of
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
@@ -56,7 +57,7 @@ class Middleware:
         async def answer(request: Request) -> Response:
             began = trio.current_time()
             with request_span(route, request.headers.get(HEADER, "")):
-                found = await self._handle(handler, request, other_formats, limit_s)
+                found = await self._handle(handler, request, other_formats, time_limit_s(request, route, limit_s))
                 record_http_status(found.status)
             seconds = trio.current_time() - began
             self._seconds.labels(route, str(found.status)).observe(seconds)
@@ -116,4 +117,6 @@ def _response(request: Request, answer: HttpReply) -> Response:
     headers = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", **answer.headers}
     if _REQUEST_ID.fullmatch(request_id := request.headers.get("x-request-id", "")):
         headers["X-Request-Id"] = request_id
+    if answer.stream is not None:
+        return StreamedResponse(one_by_one(answer.stream), answer.status, headers)
     return Response(answer.body, answer.status, headers, answer.media_type)

@@ -15,12 +15,13 @@ from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import page_reply
+from p2pledger.gateway.api.responses.files import binary_reply
 from p2pledger.gateway.api.responses.metadata import (
     capability_reply,
     smart_configuration_reply,
 )
 from p2pledger.gateway.api.responses.reply import HttpReply
-from p2pledger.gateway.api.responses.resources import binary_reply, document_reply, resource_reply
+from p2pledger.gateway.api.responses.resources import document_reply, resource_reply
 from p2pledger.gateway.api.write import WriteRoutes
 from p2pledger.gateway.disclosure.break_glass import NO_SECOND_SIGNATURE
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
@@ -29,6 +30,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import BAD_COSIGNER, limited_by
 from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.errors import NO_SCOPE, NOT_ENROLLED
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
@@ -68,6 +70,7 @@ class FhirApi:
     has_cors: bool = False
     details: DetailQueue | None = None
     """The queue for access details. None in a patient's own gateway, which records none."""
+    file_space: FileSpace = field(default_factory=FileSpace)
 
     def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
@@ -100,7 +103,9 @@ class FhirApi:
         )
         batches = BatchDispatcher(path, self.reads.urls.base)
         if self.reads.writes is not None and self.consents is not None:
-            writing = WriteRoutes(self._authenticate, self.reads, self.reads.writes, self.consents, batches)
+            writing = WriteRoutes(
+                self._authenticate, self.reads, self.reads.writes, self.consents, batches, self.file_space
+            )
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [
             route for one in self.extra_routes for route in one.routes(path, middleware, self._authenticate)

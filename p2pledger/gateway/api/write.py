@@ -1,5 +1,6 @@
 """Serve the routes that create, update, patch and delete records and consents."""
 
+import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,14 +16,18 @@ from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import batch_reply, failed_read_reply, transaction_reply
+from p2pledger.gateway.api.responses.files import stored_file_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, own_resource_reply
 from p2pledger.gateway.api.responses.writes import WriteReply, deleted_reply, waiting_reply
+from p2pledger.gateway.api.uploads import TOO_LARGE_FOR_A_BATCH, receive_binary, receive_resource
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_METHOD
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import require, unsupported, valid_id
+from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, received_file, submission
 from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction
 from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
 from p2pledger.gateway.writes.transaction_entries import INTERACTIONS, PERMISSIONS
@@ -41,6 +46,7 @@ class WriteRoutes:
     records: RecordWriter
     consents: ConsentHandler
     batches: BatchDispatcher
+    file_space: FileSpace
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
@@ -57,8 +63,8 @@ class WriteRoutes:
         if path:
             handlers.append(("POST", "", self.transact))
         return [
-            Route(path + where, middleware.wrap(handler, where), methods=[method])
-            for method, where, handler in handlers
+            Route(path + "/Binary", middleware.wrap(self.create_binary, "/Binary", ["*/*"]), methods=["POST"]),
+            *(Route(path + where, middleware.wrap(handler, where), methods=[one]) for one, where, handler in handlers),
         ]
 
     async def consent(self, request: Request) -> HttpReply:
@@ -90,6 +96,20 @@ class WriteRoutes:
         reply = WriteReply(self.reads.urls, kind, stored, is_create=method == "POST")
         return await self._preferred_reply(request, query, data, reply)
 
+    async def create_binary(self, request: Request) -> HttpReply:
+        """Store a file by itself. Nobody can read it until its uploader attaches it to a record."""
+        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
+        if "create" not in self.reads.interface.types["Binary"].interactions:
+            raise RequestError(NEEDS_DOCUMENT if "transaction" in self.reads.interface.bundles else NO_METHOD)
+        query = await self.authenticate(request, "Binary", "c")
+        if not query.caller.is_patient:  # Refuse somebody who is not on the staff list before a large body is received.
+            await self.reads.directory.member(query.caller)
+        binary, upload = await receive_binary(request, self.file_space)
+        token, file = await received_file(binary, upload.long_files, upload.scratch)
+        sent = WriteRequest("POST", "Binary", data=json.dumps(binary).encode())
+        reply = WriteReply(self.reads.urls, "Binary", await self.records.write(query, sent, {token: file}), True)
+        return stored_file_reply(reply, binary, file, preference(request, "return"))
+
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.
 
@@ -109,16 +129,21 @@ class WriteRoutes:
     async def transact(self, request: Request) -> HttpReply:
         """Process a Bundle: a transaction atomically, or a batch one request at a time."""
         query = await self.authenticate(request, None, "c")
-        data = await read_resource(request, RESOURCE_BYTES_MAX)
-        if kind_of(data) == "batch":
-            return batch_reply(await self.batches.answer(request, SentBundle.parse(data).entry))
-        entries, writes = split_transaction(data)
-        stored = () if writes is None else await self.records.transact(query, writes)
+        upload = await receive_resource(
+            request, self.file_space, may_have_files=query.caller.scopes.cover("Binary", "c")
+        )
+        if kind_of(upload.data) == "batch":
+            if upload.long_files:
+                raise RequestError(TOO_LARGE_FOR_A_BATCH)
+            return batch_reply(await self.batches.answer(request, SentBundle.parse(upload.data).entry))
+        sent = await submission(upload.data, upload.long_files, upload.scratch)
+        entries, writes = split_transaction(sent.data)
+        stored = () if writes is None else await self.records.transact(query, writes, sent.files)
         read = await self.batches.answer(request, [one for one in entries if one.request.is_read])
         # Writes cannot be undone, so after them a read that fails does so in its own entry.
         if writes is None and (failed := [one for one in read if one.status_code >= 400]):
             return failed_read_reply(failed[0])
-        return transaction_reply(_in_order(entries, stored, read))
+        return transaction_reply(_in_order(entries, stored, read)[: len(entries) - sent.added], sent.unexamined)
 
     async def _write_consent(self, method: Method, request: Request, identifier: str | None) -> HttpReply:
         _refuse_headers(request, "If-None-Exist")

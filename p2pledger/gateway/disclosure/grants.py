@@ -6,6 +6,7 @@ from enum import Enum, auto
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.leases.lease import Lease
+from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import name_of
 from p2pledger.vault.details_wire import TEXT_MAX
@@ -77,6 +78,10 @@ class Grant:
         grant, rows = replace(self, names=frozenset(names)), zip(keys or map(name_of, items), items, names, strict=True)
         return [GrantedRecord(key, item, grant, name, patient) for key, item, name in rows]
 
+    def for_file(self, file: BinaryFile, patient: str | None) -> "GrantedRecord":
+        """Return a Binary with its content, under a grant like this one that names it."""
+        return replace(self.for_records([file.item], patient)[0], file=file)
+
 
 @dataclass(frozen=True, slots=True)
 class GrantedRecord:
@@ -95,6 +100,8 @@ class GrantedRecord:
     """A Provenance that names its custodian, if the source can have several."""
     proof: bytes = b""
     """In an export from a vault: the proof that the custodian committed to the record."""
+    file: BinaryFile | None = None
+    """For a Binary: its content, which `item` lacks."""
     referenced: tuple[ExtractedResource, ...] = ()
     """The directory records that another member has sent with it."""
     referrer: str = ""

@@ -3,7 +3,7 @@
 `http/federation_wire.py` describes the steps. `sources/remote.py` decides what to ask for, and uses the records.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from secrets import token_bytes
@@ -64,7 +64,7 @@ _OFFERS_MAX = 3
 
 
 class OldRelease(Exception):
-    """Raised if the other gateway lacks a route, which means that it runs release 0.2.0."""
+    """Raised if the other gateway lacks a route, because it runs an earlier release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +91,20 @@ class Exchange:
 
     async def accept(self, message: AskChart | AskRecords, offer: Offer) -> ChartPage | None:
         """Have the chain decide on an offer, and fetch the records. Return None if the chain denies the access."""
+
+        async def fetch(again: AskChart | AskRecords, secret: BoxKey) -> ChartOffer | ChartPage:
+            reply = await self._ask(again)
+            return _decrypt_page(message, reply, secret) if isinstance(reply, SealedPage) else reply
+
+        return await self.accept_with(message, offer, fetch)
+
+    async def accept_with(
+        self,
+        message: AskChart | AskRecords,
+        offer: Offer,
+        fetch: Callable[[AskChart | AskRecords, BoxKey], Awaitable[ChartOffer | T]],
+    ) -> T | None:
+        """Do as `accept` does, with a function that sends the second request and decrypts its reply."""
         search, secret = message.search if isinstance(message, AskChart) else message, BoxKey(token_bytes(32))
         for _ in range(_OFFERS_MAX):
             requests = [
@@ -102,9 +116,9 @@ class Exchange:
                 (one.operation.access_id, one.statement.dump()) for one in requests if one.statement is not None
             )
             again = replace(search, note=offer.note, slips=statements)
-            reply = await self._ask(replace(message, search=again) if isinstance(message, AskChart) else again)
-            if isinstance(reply, SealedPage):
-                return _decrypt_page(message, reply, secret)
+            reply = await fetch(replace(message, search=again) if isinstance(message, AskChart) else again, secret)
+            if not isinstance(reply, ChartOffer):
+                return reply
             offer = reply.offer
         raise RequestError(NO_REMOTE_GATEWAY)
 
@@ -134,24 +148,33 @@ class Exchange:
         reply = _decode_reply(lambda: decode(RECORDS_REPLY, body, REPLY_BYTES_MAX))
         return ChartOffer(reply, should_allow=True) if isinstance(reply, Offer) else reply
 
-    async def _post(self, path: str, message: AskChart | AskRecords | FindPatient) -> bytes:
-        keys = self.requester.keys
+    def signed(self, message: AskChart | AskRecords | FindPatient) -> tuple[dict[str, str], bytes]:
+        """Return the headers and the body of a request, signed by the reader and by the colleague, if any."""
+        keys, colleague = self.requester.keys, self.requester.colleague_signing
         headers = {"Content-Type": OCTETS, "Authorization": f"Reader {keys.account.hex()}"}
         data = sign_request(message, keys.signing, self.chain)
+        return headers, data if colleague is None else cosign_request(data, colleague, self.chain)
+
+    async def _post(self, path: str, message: AskChart | AskRecords | FindPatient) -> bytes:
+        headers, sent = self.signed(message)
         send = partial(post, self.http, self.base + path, headers)
-        colleague = self.requester.colleague_signing
-        sent = data if colleague is None else cosign_request(data, colleague, self.chain)
         status, body = await send(sent, NO_REMOTE_GATEWAY)
         # An old gateway refuses `Cosigned` as it does an unsupported search. The plain request tells the two apart.
-        if colleague is not None and status == 400 and (await send(data, NO_REMOTE_GATEWAY))[0] != 400:
-            raise RequestError(CANNOT_COSIGN)
-        if status in (404, 405) and path != PATH:
-            raise OldRelease
-        if status != 200:
-            raise RequestError(
-                {400: NOT_SUPPORTED, 403: REMOTE_REFUSED, 405: REMOTE_REFUSED}.get(status, NO_REMOTE_GATEWAY)
-            )
+        if self.requester.colleague_signing is not None and status == 400:
+            plain = sign_request(message, self.requester.keys.signing, self.chain)
+            if (await send(plain, NO_REMOTE_GATEWAY))[0] != 400:
+                raise RequestError(CANNOT_COSIGN)
+        require_success(status, path)
         return body
+
+
+def require_success(status: int, path: str) -> None:
+    """Raise OldRelease or RequestError for the status of a failed request to another gateway."""
+    if status in (404, 405) and path != PATH:
+        raise OldRelease
+    if status != 200:
+        faults = {400: NOT_SUPPORTED, 403: REMOTE_REFUSED, 405: REMOTE_REFUSED}
+        raise RequestError(faults.get(status, NO_REMOTE_GATEWAY))
 
 
 def _decrypt_page(message: AskChart | AskRecords, sealed: SealedPage, secret: BoxKey) -> ChartPage:

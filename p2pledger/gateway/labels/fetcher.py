@@ -12,6 +12,7 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
+from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_examined
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
@@ -20,6 +21,7 @@ from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import any_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
+from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import InvalidInput
@@ -49,6 +51,8 @@ class Wanted:
     guesses: set[str] = field(default_factory=set)
     """Ids and identifiers from references that give no type."""
     referring_to: list[ExtractedResource] = field(default_factory=list)
+    named_by: list[ExtractedResource] = field(default_factory=list)
+    """The records that have the `names`."""
 
 
 class Fetcher:
@@ -99,7 +103,8 @@ class Fetcher:
             for some in (wanted.names, wanted.guesses - wanted.names)
         )
         identifiers = {one for one in names | guesses if "|" in one}
-        lookups = [partial(self._find_by_id, kind, some) for some in _batches(names - identifiers)]
+        find = partial(self._find_files, wanted.named_by) if kind == "Binary" else partial(self._find_by_id, kind)
+        lookups = [partial(find, some) for some in _batches(names - identifiers)]
         lookups += (partial(self._find_in_chart, kind, "identifier", some) for some in _batches(identifiers))
         lookups += (partial(self._find_in_chart, kind, "_id", some) for some in _batches(guesses - identifiers))
         await _run_concurrently(lookups)
@@ -110,21 +115,42 @@ class Fetcher:
 
     async def _find_by_id(self, kind: str, ids: Sequence[str]) -> None:
         """Search for several records at once, and read those that the search does not return one by one."""
-        found: _Found = SEARCH_REFUSED
-        if self._upstream.traits.can_search(kind, "_id"):
-            parameters = [("_id", ",".join(ids)), *([("_summary", "true")] if kind == "Binary" else [])]
-            search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
-            found = await self._request(partial(search, (kind,), parameters))
-        if kind == "Binary" and not self._reads_files and (found is SEARCH_REFUSED or found is NOT_FOUND):
-            # A read would download the whole file. Its own labels are checked when somebody opens it.
-            self._named.update({(kind, name): [] for name in ids})
-            return
+        found = await self._search_by_id(kind, ids)
         by_key = {} if isinstance(found, Fault) else {key_of(item): item for item in found}
         self._named.update({(kind, name): [by_key[kind, name]] for name in ids if (kind, name) in by_key})
         await _run_concurrently([partial(self._read, kind, name) for name in ids if (kind, name) not in by_key])
 
-    async def _read(self, kind: str, name: str) -> None:
-        found = await self._request(partial(self._upstream.read, kind, name))
+    async def _search_by_id(self, kind: str, ids: Sequence[str], *more: tuple[str, str]) -> _Found:
+        if not self._upstream.traits.can_search(kind, "_id"):
+            return SEARCH_REFUSED
+        search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
+        return await self._request(partial(search, (kind,), [("_id", ",".join(ids)), *more]))
+
+    async def _find_files(self, pointing: Sequence[ExtractedResource], ids: Sequence[str]) -> None:
+        """Search for files without their data, and download those whose stated types may have codes.
+
+        If the server cannot search for files, the others are not looked at. That happens when somebody opens them.
+        """
+        found = await self._search_by_id("Binary", ids, ("_summary", "true"))
+        summaries = {} if isinstance(found, Fault) else {key_of(item): item for item in found}
+        reads_all = self._reads_files or (found is not SEARCH_REFUSED and found is not NOT_FOUND)
+        with_codes, lookups = files_that_may_have_codes(pointing), []
+        for name in ids:
+            download, summary = FileDownload(self._upstream, name), summaries.get(("Binary", name))
+            if summary is None:
+                is_needed = reads_all or name in with_codes
+            else:
+                is_coded = name in with_codes or may_be_examined(summary.resource.get("contentType"))
+                is_needed = is_coded and "data" not in summary.resource
+            if is_needed:
+                read = partial(download.labelled, summary, needs_security_labels=summary is None and reads_all)
+                lookups.append(partial(self._read, "Binary", name, read))
+            else:
+                self._named["Binary", name] = [summary or download.placeholder()]
+        await _run_concurrently(lookups)
+
+    async def _read(self, kind: str, name: str, read: Callable[[], Awaitable[ExtractedResource]] | None = None) -> None:
+        found = await self._request(read or partial(self._upstream.read, kind, name))
         if isinstance(found, Fault):
             self._named[kind, name] = [] if found is NOT_FOUND else None
         else:

@@ -203,6 +203,7 @@ class LabelLookup:
             if need.name is None:
                 wanted[need.kind].referring_to.append(need.heir.item)
             elif (need.kind, need.name) not in current:
+                wanted[need.kind].named_by.append(need.heir.item)
                 (wanted[need.kind].guesses if need.is_guess else wanted[need.kind].names).add(need.name)
         await self._fetcher.fetch(wanted)
         found, needed = dict[Key, ExtractedResource](), dict[Key, Step]()

@@ -23,17 +23,20 @@ from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import DIRECTORY, OVERLAY, SHARED_TYPES, Interface
-from p2pledger.gateway.requests import NOBODY, parse, unsupported
+from p2pledger.gateway.requests import NOBODY, parse, unsupported, valid_id
 from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.directory import DirectoryRecords
 from p2pledger.gateway.upstream.charts import ChartRecord, patient_records
-from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
+from p2pledger.gateway.upstream.downloads import FileDownload
+from p2pledger.gateway.upstream.files import FileSearch
 from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.auth.scopes import Scopes
@@ -75,6 +78,10 @@ class _Results:
     """The upstream server's id for the patient."""
     warnings: Sequence[str] = ()
     ranking: Ranking | None = None
+    file: BinaryFile | None = None
+    """The file that was asked for. The records are then those that point to it, and all of them must be allowed."""
+    failure: RequestError | None = None
+    """Why further records may point to the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,11 +145,12 @@ class MemberRequests:
         return ChartOffer(offer, any(one.should_allow for one in requests))
 
     async def _predict(self, ask: AskChart, requester: Requester) -> Prediction:
-        if any(kind not in SHARED_TYPES for kind in ask.search.types):
+        if not _is_for_file(ask) and any(kind not in SHARED_TYPES for kind in ask.search.types):
             raise unsupported("_type")
         patient = await self.directory.patient(ask.search.pid, requester.purpose)
         await self.directory.merged(patient or NOBODY)  # A new link brings the duplicate's objections.
-        chart = await PatientChart.of(self.directory, ask.search.pid, ask.search.types[0])
+        kind = "DocumentReference" if _is_for_file(ask) else ask.search.types[0]
+        chart = await PatientChart.of(self.directory, ask.search.pid, kind)
         if not chart.is_open_to(requester):
             return chart.nothing(requester)
         results = await self._results(ask)
@@ -150,10 +158,16 @@ class MemberRequests:
         prediction = await chart.predict(requester, lookup)
         if prediction.warnings:  # An offer cannot say that it is incomplete.
             raise RequestError(NO_UPSTREAM)
+        if results.file is not None and prediction.hidden:  # The offer must be that for a missing file.
+            return await chart.predict(requester, await self.labeller.begin(results.patient, [], requester.purpose))
+        if results.failure is not None:
+            raise results.failure
         return prediction
 
     async def _results(self, ask: AskChart) -> _Results:
         """Search the upstream server."""
+        if _is_for_file(ask):
+            return await self._file_results(ask.search)
         search = ask.search
         ranking = None if ask.sort is None else Ranking.of(search.types[0], ask.sort)
         if ask.sort is not None and ranking is None:
@@ -169,6 +183,27 @@ class MemberRequests:
             wanted = set(ask.names)
             records = [one for one in records if listed_name(search.pid, one.key) in wanted]
         return _Results(Slice(ranking=ranking).ranked(records), patient, warnings, ranking)
+
+    async def _file_results(self, search: AskRecords) -> _Results:
+        """Download a file, and find the records that point to it. Another patient's file counts as missing."""
+        patient = await self.directory.patient(search.pid, search.purpose)
+        try:
+            file = (
+                None
+                if patient is None
+                else await FileDownload(self.upstream, valid_id(search.parameters[0][1])).whole()
+            )
+        except RequestError as failure:
+            if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+                raise
+            file = None
+        if patient is None or file is None:
+            return _Results(patient=patient or "")
+        files = FileSearch(self.upstream, file.item, self.labeller.listed_max)
+        found = await files.records([], patient, self.directory.merged)
+        if found is None or found.patient != patient:
+            return _Results(patient=patient)
+        return _Results([ChartRecord(one, patient) for one in found.items], patient, file=file, failure=found.failure)
 
     async def _records(
         self, types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
@@ -212,6 +247,13 @@ class MemberRequests:
         if {_hash(one.item) for one in _part(ask).of(offered, str)} != allowed:
             return None
         grant = Grant(Basis.DECISION, search.pid, requester.purpose, tuple(one.access_id for one in accepted))
+        if _is_for_file(ask):
+            if offered and (len(offered) < len(results.records) or results.failure):
+                return None
+            query = self._query(search, requester)
+            files = [grant.for_file(results.file, results.patient)] if offered and results.file else []
+            released = await gate.release(query, LogEntry("read"), gate.select_granted(query, files, grants=[grant]))
+            return Disclosure(released, reader_keys.pop(), (), ())
 
         async def open_page(wanted: Sequence[ChartRecord], _: Sequence[ChartRecord]) -> Opened:
             return Opened(grant.for_records([one.item for one in wanted], results.patient), [grant])
@@ -263,6 +305,13 @@ class MemberRequests:
                 raise RequestError(NO_UPSTREAM)
             found += referenced.records
         return found
+
+
+def _is_for_file(ask: AskChart) -> bool:
+    """Return whether a request is for one file, which has no pages and no order."""
+    search = ask.search
+    is_plain = (ask.sort, ask.names, search.start, search.count) == (None, None, 0, None)
+    return is_plain and search.types == ("Binary",) and [name for name, _ in search.parameters] == ["_id"]
 
 
 def _part(ask: AskChart) -> Slice:

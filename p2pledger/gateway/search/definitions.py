@@ -4,7 +4,7 @@ The two tables beside this module are generated from HL7's definitions (4.0.1, C
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib.resources import files
 from typing import Any
 
@@ -28,9 +28,14 @@ class SearchParameter:
     """The JSON elements that it looks at. Empty if its definition needs more of FHIRPath than navigation."""
     target: str | None
     """The only type of resource that counts, if the parameter covers just some of an element's references."""
+    extension: str | None = field(default=None, kw_only=True)
+    """The URL of the only extension that counts, if the paths lead into one."""
 
     def values(self, resource: Mapping[str, Any]) -> list[Any]:
         """Return every value that the resource has in this parameter's elements."""
+        if self.extension is not None:
+            found = (one for one in values_at(resource, ["extension"]) if self.extension in values_at(one, ["url"]))
+            resource = {"extension": [*found]}
         return [value for path in self.paths for value in values_at(resource, path.split("."))]
 
 
@@ -63,12 +68,26 @@ def _rows(name: str) -> list[list[str]]:
     return [["" if cell == "-" else cell for cell in line.split("\t")] for line in lines]
 
 
+_MHD = "https://profiles.ihe.net/ITI/MHD/StructureDefinition"
+MHD_PARAMETERS: Mapping[str, Mapping[str, SearchParameter]] = {
+    "DocumentReference": {"creation": SearchParameter("date", ("content.attachment.creation",), None)},
+    "List": {
+        name: SearchParameter("token", (f"extension.{value}",), None, extension=f"{_MHD}/ihe-{name}")
+        for name, value in (("designationType", "valueCodeableConcept"), ("sourceId", "valueIdentifier"))
+    },
+}
+"""The parameters that IHE MHD adds to R4. Few servers have them, so the gateway evaluates them within one chart."""
+
+
 def _parameters() -> dict[str, dict[str, SearchParameter]]:
     found: dict[str, dict[str, SearchParameter]] = {}
     for resource_type, name, kind, paths, target in _rows("parameters.tsv"):
         found.setdefault(resource_type, {})[name] = SearchParameter(kind, tuple(paths.split()), target or None)
     common = found.pop("Resource")
-    return {resource_type: common | own for resource_type, own in found.items()}
+    return {
+        resource_type: {**common, **own, **MHD_PARAMETERS.get(resource_type, {})}
+        for resource_type, own in found.items()
+    }
 
 
 PARAMETERS: Mapping[str, Mapping[str, SearchParameter]] = _parameters()

@@ -43,6 +43,8 @@ class MergedReader:
         source = self._source_of(path[1])
         if source is None:
             return await self.own.records.read(query, *path)
+        if path[0] == "Binary" and self._locator.find(query, "/".join(path)) is not None:
+            return await source.file(query, path[1])
         page = gate.select_granted(query, await self._read_other(query, source, path[0], [path[1]]))
         versions = {one for item in page.items for one in values_at(item.resource, ["meta", "versionId"])}
         if len(page.records) != 1 or not versions.issuperset(path[3:]):

@@ -118,6 +118,13 @@ class ChartSource:
         ranks = {} if part.ranking is None else {self.merged_name(key): part.ranking.ranks[key] for key in shown.order}
         return SourceAnswer(self, self._with_our_ids(search, shown), ranks)
 
+    async def file(self, query: RecordQuery, alias: str) -> Page:
+        """Return one of another source's files, by our id for it. Raises RequestError."""
+        assert self.aliases is not None
+        page = await self.records.read(query, "Binary", self.aliases.original(alias) or "")
+        records = (replace(one, item=self.aliases.record(one.item, one.patient or "")) for one in page.records)
+        return replace(page, records=tuple(records))
+
     def _failed(self, fault: Fault) -> SourceAnswer:
         answer = SourceAnswer(self, fault=fault)
         if answer.has_failed:

@@ -22,6 +22,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
+from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import DIRECTORY, supports_search
 from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
@@ -31,6 +32,7 @@ from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.http.errors import RequestError
 
@@ -87,14 +89,18 @@ class OverlayReader:
             )
         requester = await self.authoriser.requester(query)
         try:
-            item = await self.upstream.read(*path)
+            item = await (
+                FileDownload(self.upstream, path[1]).whole() if kind == "Binary" else self.upstream.read(*path)
+            )
         except RequestError as failure:
             if failure.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM):
                 await self.authoriser.not_found(requester, kind)
             raise
+        if isinstance(item, BinaryFile):
+            return await self._file(query, requester, item)
         if item.resource_type != kind:
             raise RequestError(WRONG_PATIENT)
-        return await (self._file(query, requester, item) if kind == "Binary" else self._read(query, requester, [item]))
+        return await self._read(query, requester, [item])
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions that the reader may see. Raise as `read` does."""
@@ -133,8 +139,9 @@ class OverlayReader:
             ),
         )
 
-    async def _file(self, query: RecordQuery, requester: Requester | None, binary: ExtractedResource) -> Page:
+    async def _file(self, query: RecordQuery, requester: Requester | None, file: BinaryFile) -> Page:
         """Return a Binary if the consents allow every record that points to it, and log an access to those."""
+        binary = file.item
         location = self.locator.find(query, name_of(binary))
         likely = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         search = FileSearch(self.upstream, binary, self.authoriser.labeller.listed_max)
@@ -142,7 +149,7 @@ class OverlayReader:
         if found is None or not query.is_about(found.patient) or not _covers_file(query, binary, found):
             await self.authoriser.not_found(requester, "DocumentReference")
         grant = await self._file_grant(query, requester, found)
-        return _require_records(gate.select_granted(query, grant.for_records([binary], found.patient)))
+        return _require_records(gate.select_granted(query, [grant.for_file(file, found.patient)]))
 
     async def _file_grant(self, query: RecordQuery, requester: Requester | None, found: FileRecords) -> Grant:
         """Return the grant for all of a file's records. A failed search is reported only if the others are visible."""

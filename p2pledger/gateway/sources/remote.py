@@ -27,7 +27,10 @@ from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, NOT_SUPPORTED, Exchange, OldRelease
+from p2pledger.gateway.federation.files import FileExchange
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import DIRECTORY, REMOTE, SHARED_TYPES
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
@@ -56,6 +59,7 @@ DOUBTFUL = Fault(
 _NO_DISCOVERY = Fault(
     400, "not-supported", "The other organisation's gateway is too old to find patients by identifier."
 )
+_NO_FILES = Fault(404, "not-supported", "The other organisation's gateway is too old to send files.")
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
 _DENIALS_MAX = 100_000
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
@@ -104,6 +108,7 @@ class RemoteGatewayReader:
     timing: DecisionTiming = field(default_factory=DecisionTiming)
     upstream: Upstream | None = None
     """Our own server, which knows our patients' identifiers."""
+    file_space: FileSpace = field(default_factory=FileSpace)
     _locator: Locator = field(default_factory=Locator)
     _denied: TTLCache[tuple[bytes, str, bytes], bool] = field(init=False)
     """The denials that were logged, by reader, purpose and pid."""
@@ -119,11 +124,36 @@ class RemoteGatewayReader:
         if not patient:
             await self.timing.wait()
             raise RequestError(NOT_FOUND)
+        if known is not None and resource_type == "Binary":
+            return await self._file(query, known, identifier)
         parameters = () if resource_type == "Patient" else (("_id", identifier),)
         page = await self.search(query, (resource_type,), patient, parameters, WHOLE)
         if len(page.records) != 1:
             raise RequestError(NOT_FOUND)
         return page
+
+    async def _file(self, query: RecordQuery, location: Location, identifier: str) -> Page:
+        """Return a file. The other gateway applies the consents, and we apply the reader's scopes and limits."""
+        if not query.caller.scopes.are_unlimited:
+            await self.read(query, *location.referrer.split("/", 1))
+        requester = await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
+        exchange = self._exchange(requester)
+        pid = await self._pid(query, exchange, location.patient) if query.is_about(location.patient) else None
+        if pid is None:
+            raise RequestError(NOT_FOUND)
+        asking = (Bytes16(self.remote.organisation), requester.keys.account, Bytes16(pid), requester.purpose)
+        request = AskRecords(*asking, Millis(query.now_ms), ("Binary",), (("_id", identifier),))
+        try:
+            file = await FileExchange(exchange, self.file_space).fetch(AskChart(request))
+        except OldRelease as error:
+            raise RequestError(_NO_FILES) from error
+        page = gate.select_granted(query, [] if file is None else [_SEARCHED.for_file(file, location.patient)])
+        if not page.records:
+            raise RequestError(NOT_FOUND)
+        return page
+
+    def _exchange(self, requester: Requester) -> Exchange:
+        return Exchange(self.http, self.remote.base, self.directory.ledger.founding.chain, self.decisions, requester)
 
     async def referenced(
         self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
@@ -164,9 +194,7 @@ class RemoteGatewayReader:
         given = self._parameters_to_send(patient, parameters, part)
         if not types:
             raise RequestError(NOT_SUPPORTED)
-        exchange = Exchange(
-            self.http, self.remote.base, self.directory.ledger.founding.chain, self.decisions, requester
-        )
+        exchange = self._exchange(requester)
         pid = await self._pid(query, exchange, patient)
         shown = None
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
@@ -179,7 +207,7 @@ class RemoteGatewayReader:
             raise refusal(query, member)
         for item in shown.items:
             for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):
-                self._locator.note(query, f"{kind or ''}/{name}", Location(patient))
+                self._locator.note(query, f"{kind or ''}/{name}", Location(patient, name_of(item)))
         return shown
 
     def _parameters_to_send(self, patient: str, parameters: Parameters, part: Slice) -> tuple[tuple[str, str], ...]:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -22,6 +23,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.matching import LocalSearch
@@ -32,6 +34,7 @@ from p2pledger.gateway.sources.failover import Failover
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
+from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -39,9 +42,10 @@ from p2pledger.gateway.sources.vault_sessions import (
     VaultUnreachable,
     listing_of,
     served_part,
+    version_id,
 )
 from p2pledger.gateway.sources.vault_sketches import CodeSketches
-from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
+from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.lost_labels import dump
@@ -61,6 +65,7 @@ _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
     "covers only part of the chart."
 )
+_NOT_EXPORTED = "Documents that were stored as files are not exported. Search for DocumentReference to get them."
 _EXPORT_BATCH_SIZE = 50
 """How many records an export decrypts at a time."""
 _NO_PID = bytes(16)
@@ -99,9 +104,12 @@ class VaultReader:
     _sketches: CodeSketches = field(default_factory=CodeSketches)
     locator: Locator = field(default_factory=Locator)
     """Remembers newly written records, so that their writer can read them by id without searching first."""
+    file_space: FileSpace = field(default_factory=FileSpace)
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
+        if path[0] == "Binary":
+            return await _with_retry(lambda: self._file(query, path[1]))
         page = await _with_retry(lambda: self._versions(query, path[0], path[1], *path[3:]))
         return gate.select_granted(query, page.records[:1])
 
@@ -140,6 +148,21 @@ class VaultReader:
                     wanted = [each for each in versions if which in ("*", version_id(each.record.ref))]
                 opened = await self._open(query, requester, patient, {_version_key(each): each for each in wanted})
                 if (page := gate.select_granted(query, opened)).records:
+                    return page
+        await self.timing.wait()
+        raise RequestError(NOT_FOUND)
+
+    async def _file(self, query: RecordQuery, identifier: str) -> Page:
+        requester = await self._requester(query)
+        kinds = ("Binary", "DocumentReference")  # A file that was stored by itself is listed as its document.
+        for patient in dict.fromkeys(
+            x for kind in kinds for x in self._patients_with(query, requester, kind, identifier)
+        ):
+            readable, open_records = (await self._readable(query, requester, patient))[0], self.sessions.open
+            files = VaultFiles(readable, partial(open_records, requester), query.caller.scopes, self.file_space)
+            if (found := await files.find(identifier)) is not None:
+                granted = self._grant(requester, found[0]).for_file(found[1], patient)
+                if (page := gate.select_granted(query, [granted])).records:
                     return page
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
@@ -273,6 +296,8 @@ class VaultReader:
         for start in range(0, len(found) or 1, _EXPORT_BATCH_SIZE):
             part = {_version_key(one): one for one in found[start : start + _EXPORT_BATCH_SIZE]}
             opened = await self._open(query, requester, patient, part, _with_proof)
+            if any(one.item.place == STORED_FILE for one in opened):  # No proof is about what the gateway has written.
+                opened, warnings = [one for one in opened if one.item.place != STORED_FILE], [*warnings, _NOT_EXPORTED]
             chart_grants = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
             yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=chart_grants).with_warnings(warnings)
 
@@ -347,10 +372,10 @@ class VaultReader:
         wanted: Mapping[str, Readable],
         finish: Callable[[GrantedRecord, OpenedRecord], GrantedRecord] = lambda record, _: record,
     ) -> list[GrantedRecord]:
-        """Decrypt the records under these keys. Documents that are not FHIR resources are left out."""
+        """Decrypt the records under these keys. A file that was stored by itself becomes a DocumentReference."""
         found, opened = list[GrantedRecord](), await self.sessions.open(requester, [*wanted.values()])
         for (key, one), content in zip(wanted.items(), opened, strict=True):
-            if (item := _item(content)) is not None:
+            if (item := _item(one, one.duplicate or patient, content)) is not None:
                 (record,) = self._grant(requester, one).for_records([item], one.duplicate or patient, [key])
                 found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
         return found
@@ -389,15 +414,10 @@ async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:
     return await read()
 
 
-def version_id(ref: RecordRef) -> str:
-    """Return a record's FHIR versionId, which reveals nothing about other versions, not even their number."""
-    return record_handle(ref.batch_id, ref.index).hex()
-
-
-def _item(opened: OpenedRecord) -> ExtractedResource | None:
-    """Parse a decrypted record and set its `meta.versionId`. Return None if it is not a FHIR resource."""
+def _item(one: Readable, patient: str, opened: OpenedRecord) -> ExtractedResource | None:
+    """Parse a decrypted record and set its `meta.versionId`. Return None for a part of a file."""
     if opened.media_type != FHIR_JSON:
-        return None
+        return document_for(one, patient, opened) if one.record.resource_type == "DocumentReference" else None
     text = with_meta(opened.data, versionId=version_id(opened.ref)).decode()
     return next((one for one in read([text]) if isinstance(one, ExtractedResource)), None)
 
@@ -432,6 +452,6 @@ def _with_proof(record: GrantedRecord, opened: OpenedRecord) -> GrantedRecord:
     assert opened.proof is not None and opened.salt is not None, "records from a vault come with both"
     proof = json.loads(dump([(opened.ref, opened.proof)]))
     proof |= {"resource": name_of(record.item), "mediaType": opened.media_type, "salt": opened.salt.hex()}
-    if b" ".join(record.item.data.splitlines()) != opened.data:
+    if record.item.place != STORED_FILE and b" ".join(record.item.data.splitlines()) != opened.data:
         proof["data"] = opened.data.decode()
     return replace(record, proof=json.dumps(proof, ensure_ascii=False).encode())

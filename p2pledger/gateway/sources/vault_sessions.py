@@ -11,6 +11,7 @@ from functools import partial
 
 import trio
 from cachetools import Cache, LRUCache
+from msgspec.structs import replace
 
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice
@@ -22,7 +23,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
-from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
@@ -37,6 +38,8 @@ from p2pledger.vault.custodian_wire import AllowedRecord
 
 _SESSIONS_MAX = 1_024
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
+_CACHED_RECORD_BYTES_MAX = 4 * 1024 * 1024
+"""The parts of one large file must not evict whole charts."""
 _RECENT_CHARTS = 16
 """How many of a reader's charts are checked for a record whose id none of them listed."""
 _Key = tuple[bytes, str, bytes, bytes, bytes | None]
@@ -70,7 +73,7 @@ class CachedSource:
             raise VaultUnreachable(str(error)) from error
         for record in fetched:
             found[record.ref] = record
-            if len(record.object) <= self.cache.maxsize:
+            if len(record.object) <= min(_CACHED_RECORD_BYTES_MAX, self.cache.maxsize):
                 self.cache[record.ref] = record
         return tuple(record for record in found.values() if record is not None)
 
@@ -244,7 +247,7 @@ class VaultSessions:
             statement = statement_of(ticket, requester.reason)
             requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, statement=statement))
             is_limited = _may_limit_classes(requester, part)
-            records.append([Readable(record, ticket, custodian, is_limited) for record in part.records])
+            records.append([Readable(_with_id(record), ticket, custodian, is_limited) for record in part.records])
         if not requests:
             requests.append(self._denial(requester, unknown_record(pid, custodian.organisation), listing))
         decided = await self._decisions.decide(requester, requests, may_wait=False)
@@ -308,6 +311,18 @@ async def listing_of(requester: Requester, custodian: CustodianClient, pid: byte
         if requester.colleague is not None and error.code is Code.E_FORMAT:
             raise CannotCosign from error
         raise
+
+
+def version_id(ref: RecordRef) -> str:
+    """Return a record's FHIR versionId, which reveals nothing about other versions, not even their number."""
+    return record_handle(ref.batch_id, ref.index).hex()
+
+
+def _with_id(record: AllowedRecord) -> AllowedRecord:
+    """Give an id to a file that was stored without one, so that it can be served as a document."""
+    if record.resource_id is not None or record.resource_type != "DocumentReference":
+        return record
+    return replace(record, resource_id=f"file-{version_id(record.ref)}")
 
 
 def _may_limit_classes(requester: Requester, part: RequestableRecords) -> bool:

@@ -19,10 +19,12 @@ from urllib.parse import parse_qsl, quote, urlencode, urljoin, urlsplit
 import httpx2
 import structlog
 import trio
+from cachetools import LRUCache
 
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import name_of, with_references_moved
@@ -66,9 +68,10 @@ ignore the header, so it is always sent and no setting can be forgotten.
 _SEARCHES_AT_ONCE = 4
 _SHORT = 256 * 1024
 """A response below this size is parsed in milliseconds, so it needs no thread."""
-_REDIRECTS = (301, 302, 303, 307, 308)
-_REDIRECTS_MAX = 3
+REDIRECTS = (301, 302, 303, 307, 308)
+REDIRECTS_MAX = 3
 _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
+_EXAMINED_BYTES_MAX = 16 * 1024 * 1024
 _OUTCOME_BYTES_MAX = 64 * 1024
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _log = structlog.get_logger()
@@ -180,6 +183,11 @@ class Upstream:
     public_base: str | None = None
     """The gateway's base URL. Clients copy it into records, and it may once have been the server's own."""
     traits: ServerTraits = field(default_factory=ServerTraits)
+    file_space: FileSpace = field(default_factory=FileSpace)
+    examined_files: LRUCache[str, ExtractedResource] = field(
+        default_factory=lambda: LRUCache(_EXAMINED_BYTES_MAX, lambda one: len(one.data))
+    )
+    """By id, the last version of each Binary that was examined, without its data (`downloads.py`)."""
     _seen_categories: frozenset[str] = frozenset()
     _withheld_types: set[str] | None = None
     _logged_types: set[str] = field(default_factory=set)
@@ -459,23 +467,26 @@ class Upstream:
 
     async def _get(self, url: str) -> bytes:
         """Return the body of a successful response. Redirects are followed only below the server's base URL."""
-        for _ in range(_REDIRECTS_MAX + 1):
+        for _ in range(REDIRECTS_MAX + 1):
             status, headers, body = await self._request(url)
             if status == 200:
-                return body if self.public_base is None else self._with_own_base(body)
+                return self.with_own_base(body)
             if status == 401:
                 raise RequestError(NO_UPSTREAM, _UNAUTHORISED)
             if status in (400, 403) and _is_standing_refusal(body, self.traits.standing_notices):
                 raise Withheld(_FAULTS[status])
-            if status not in _REDIRECTS:
+            if status not in REDIRECTS:
                 raise RequestError(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))
             if not url.startswith((f"{self.base}/", f"{self.base}?")):
                 break
         raise RequestError(NO_UPSTREAM)
 
-    def _with_own_base(self, body: bytes) -> bytes:
-        return with_references_moved(body, f"{self.public_base}/", f"{self.base}/")
+    def with_own_base(self, body: bytes) -> bytes:
+        """Return a response in which references under the gateway's base URL have the server's."""
+        return (
+            body if self.public_base is None else with_references_moved(body, f"{self.public_base}/", f"{self.base}/")
+        )
 
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.

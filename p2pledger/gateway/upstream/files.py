@@ -44,7 +44,7 @@ class FileRecords:
 
     patient: str
     items: Sequence[ExtractedResource]
-    """The records, each with the file's own security labels added."""
+    """The records, each with the file added as a contained resource, so that it has the file's own labels."""
     failure: RequestError | None = None
 
     def require_complete(self) -> None:
@@ -59,6 +59,7 @@ class FileSearch:
 
     upstream: Upstream
     binary: ExtractedResource
+    """The `item` of a `BinaryFile`."""
     listed_max: int
     """How many records of any other type are looked at. They can point to a file in an extension or a reference."""
 
@@ -90,8 +91,7 @@ class FileSearch:
         is_attached = any(self._id in binaries_in(one.resource, self.upstream.base) for one in items)
         if not is_attached or any(self.upstream.owners(one) != owners for one in items):
             return None
-        labels = [*values_at(self.binary.resource, ["meta", "security"])]
-        return FileRecords(owner, [_labelled(one, labels) for one in items] if labels else items, failure)
+        return FileRecords(owner, [_containing(one, self.binary) for one in items], failure)
 
     @property
     def _id(self) -> str:
@@ -154,7 +154,8 @@ class FileSearch:
                 page = await self.upstream.next_page(page) if left > 0 else None
 
 
-def _labelled(item: ExtractedResource, labels: list[object]) -> ExtractedResource:
-    meta = next((one for one in values_at(item.resource, ["meta"]) if isinstance(one, dict)), {})
-    resource = {**item.resource, "meta": {**meta, "security": [*values_at(meta, ["security"]), *labels]}}
+def _containing(item: ExtractedResource, binary: ExtractedResource) -> ExtractedResource:
+    meta = {"security": [*values_at(binary.resource, ["meta", "security"])]}
+    file = {"resourceType": "Binary", "meta": meta, "_data": binary.resource["_data"]}
+    resource = {**item.resource, "contained": [*values_at(item.resource, ["contained"]), file]}
     return replace(item, data=json.dumps(resource).encode(), resource=resource)

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.definitions import MHD_PARAMETERS, PARAMETERS
 from p2pledger.primitives.errors import ConfigError
 
 Profile: TypeAlias = Literal["generic", "epic", "oracle-health", "medplum", "azure", "google", "healthlake"]
@@ -46,6 +46,8 @@ class ServerTraits:
     def can_search(self, resource_type: str, parameter: str | None = None) -> bool:
         """Return False if the server is known not to search this type at all, or not by this parameter."""
         name = (parameter or "").partition(":")[0]
+        if name in MHD_PARAMETERS.get(resource_type, ()):
+            return False
         return self.missing_searches.isdisjoint({resource_type, f"{resource_type}.{name}"})
 
 

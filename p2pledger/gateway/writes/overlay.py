@@ -21,6 +21,7 @@ from p2pledger.gateway.disclosure.grants import Basis, GrantedRecord, versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change, result_of
 from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.files.binary import NO_FILES, Files, with_files
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
 from p2pledger.gateway.requests import NOBODY
@@ -32,6 +33,7 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.writes.conditions import ConditionLocks, Conditions, for_each
 from p2pledger.gateway.writes.overlay_deletes import DeleteRules, sees_whole_chart
 from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS, DirectoryRules
+from p2pledger.gateway.writes.overlay_files import FileRules
 from p2pledger.gateway.writes.overlay_patients import PatientWriter
 from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import EntryRequest, SentBundle
@@ -58,7 +60,7 @@ _IDENTIFIERS_MAX = 4
 _TEMPORARY = "urn"
 """Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
-_CHECKING_ORDER = {"Patient": 0, "Provenance": 2}
+_CHECKING_ORDER = {"Patient": 0, "Binary": 2, "Provenance": 3}
 _ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
 _TOO_MANY_REFERENCES = Fault(
     422, "too-costly", f"One request can refer to at most {_REFERENCES_MAX} records that are stored already."
@@ -128,7 +130,7 @@ class OverlayWriter:
         """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
         return "transaction" in OVERLAY.in_front_of(await self.upstream.capabilities()).bundles
 
-    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+    async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update, patch or delete one record, and record that in its patient's log."""
         request = replace(request, data=self._with_upstream_urls(request.data))
         async with self._locks.holding([request], self.base):
@@ -138,7 +140,7 @@ class OverlayWriter:
             write = plan.writes[0]
             change = await self._change(write)
             async with query.trail.writing([change]):
-                stored = await self._send(write)
+                stored = await send_record(self.upstream, write.request, with_files(write.data, files))
                 name = change.name if stored.identifier is None else f"{request.resource_type}/{stored.identifier}"
                 change.name = _with_version(name, stored.tag)
             await self._enrol(query, [write], [change])
@@ -146,7 +148,7 @@ class OverlayWriter:
         is_as_sent = plan.requests[0].is_as_sent and request.method != "PATCH"
         return replace(stored, is_created_by_put=is_created_by_put, is_as_sent=is_as_sent)
 
-    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
+    async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
         """Pass a transaction upstream, and return each entry's status, location and version if all are stored."""
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
@@ -154,7 +156,7 @@ class OverlayWriter:
         requests = [write_request(one, interface, self.upstream.base) for one in sent.entry]
         async with self._locks.holding(requests, self.upstream.base):
             plan = await self._plan(query, requests)
-            stored = dict(zip(plan.writes, await self._send_all(query, plan), strict=True))
+            stored = dict(zip(plan.writes, await self._send_all(query, plan, files), strict=True))
         results = [
             stored.get(place) or EntryResult(None, f"{one.resource_type}/{one.identifier}", one.match)
             for place, one in enumerate(plan.requests)
@@ -164,10 +166,7 @@ class OverlayWriter:
 
     # Sending
 
-    async def _send(self, write: _Write) -> Stored:
-        return await send_record(self.upstream, write.request, write.data)
-
-    async def _send_all(self, query: RecordQuery, plan: _Plan) -> list[EntryResult]:
+    async def _send_all(self, query: RecordQuery, plan: _Plan, files: Files) -> list[EntryResult]:
         """Send the writes of a plan as one transaction, and record them in their patients' logs."""
         writes = [*plan.writes.values()]
         if not writes:
@@ -176,7 +175,7 @@ class OverlayWriter:
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
         changes = [await self._change(one) for one in writes]
         async with query.trail.writing(changes):
-            results = await send_transaction(self.upstream, [one.request for one in writes], bundle)
+            results = await send_transaction(self.upstream, [one.request for one in writes], with_files(bundle, files))
             for change, result in zip(changes, results, strict=True):
                 change.name = _with_version(result.location or change.name, result.tag)
                 change.result = "done" if result.fault is None else result_of(result.fault)
@@ -259,6 +258,9 @@ class OverlayWriter:
     ) -> _Write:
         kind = request.resource_type
         item = parse_resource(request.data, kind)
+        if kind == "Binary":
+            rules = FileRules(self.records, self.directory, conditions.query)
+            return _Write(EntryRequest("POST", kind), *await rules.check_create(item, siblings))
         if kind == "Patient":  # Only a Patient can be created with an id of the client's choice.
             referred = await self._check_and_list_references(conditions, "c", item, NOBODY)
             if request.identifier is not None:
@@ -335,7 +337,7 @@ class OverlayWriter:
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
         if not is_unknown or is_new_patient:  # The chart of a patient whom this transaction creates is empty.
             await self._require_identified(conditions, patient, item, [one for one in new if "|" in one[1]])
-        # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
+        # An attachment opens its Binary to the document's readers, so the writer must have uploaded it, or see it.
         binaries = binaries_in(item.resource, self.upstream.base)
         binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
         return {*_references(item.resource, kept), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
@@ -376,6 +378,10 @@ class OverlayWriter:
             raise RequestError(_TOO_MANY_REFERENCES)
 
         async def look(name: tuple[str, str]) -> ExtractedResource:
+            if name[0] == "Binary" and (
+                own := await FileRules(self.records, self.directory, query).own_upload(name[1])
+            ):
+                return own
             try:
                 return (await self.records.read(query, *name)).items[0]
             except RequestError as failure:

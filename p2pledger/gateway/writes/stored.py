@@ -8,6 +8,7 @@ from typing import Literal, Protocol, TypeAlias
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_METHOD
+from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.r4 import Interface
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
@@ -62,10 +63,10 @@ class RecordWriter(Protocol):
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that works at the moment."""
 
-    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+    async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update, patch or delete one record."""
 
-    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
+    async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
         """Carry out a transaction, and return each entry's status, location and version."""
 
 
@@ -76,10 +77,10 @@ class ReadOnly:
         """Return the interface unchanged."""
         return interface
 
-    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+    async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         raise RequestError(NO_METHOD)
 
-    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
+    async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
         raise RequestError(NO_METHOD)
 
 

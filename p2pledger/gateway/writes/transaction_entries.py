@@ -24,6 +24,8 @@ def write_request(entry: SentEntry, interface: Interface, base: str) -> WriteReq
     if asked.if_none_match or asked.if_modified_since:
         raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
     require(interface, kind, INTERACTIONS[method])
+    if kind == "Binary" and asked.if_none_exist:
+        raise unsupported("ifNoneExist")
     data = bytes(entry.resource)
     if method == "POST" and not identifier and not query:
         return WriteRequest(method, kind, None, data, None, asked.if_none_exist or None, entry.full_url)

@@ -14,11 +14,14 @@ from typing import Any
 import httpx2
 
 from p2pledger.gateway.errors import NO_METHOD, NO_UPSTREAM
+from p2pledger.gateway.files.content import MIB, PREPARATION_S
+from p2pledger.gateway.files.large_json import TextWithFiles
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import CONSISTENT, Upstream, upstream_fault
 from p2pledger.gateway.writes.sent_bundles import EntryRequest
 from p2pledger.gateway.writes.stored import ETAG, VERSION_CONFLICT, Stored
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.http.transport import WAIT_S
 
 _HEADERS = {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **CONSISTENT}
 _REPLY_BYTES_MAX = 64 * 1024 * 1024
@@ -76,7 +79,7 @@ class _FailedTransaction(Fault):
         return json.dumps({"resourceType": "OperationOutcome", "issue": issues}).encode()
 
 
-async def send_record(upstream: Upstream, request: EntryRequest, data: bytes) -> Stored:
+async def send_record(upstream: Upstream, request: EntryRequest, data: TextWithFiles) -> Stored:
     """Create, update or delete one record. Raises RequestError unless the server confirms that it has."""
     condition = {} if request.if_match is None else {"If-Match": request.if_match}
     status, headers, body = await _send(upstream, request.method, f"{upstream.base}/{request.url}", data, condition)
@@ -91,7 +94,9 @@ async def send_record(upstream: Upstream, request: EntryRequest, data: bytes) ->
     return Stored(result.location and result.location.partition("/")[2], result.tag)
 
 
-async def send_transaction(upstream: Upstream, requests: Sequence[EntryRequest], data: bytes) -> list[EntryResult]:
+async def send_transaction(
+    upstream: Upstream, requests: Sequence[EntryRequest], data: TextWithFiles
+) -> list[EntryResult]:
     """Send a transaction, and return what became of each entry. Raises RequestError if it has failed as a whole."""
     status, headers, body = await _send(upstream, "POST", upstream.base, data, {})
     _require_success(status, headers, requests)
@@ -184,12 +189,17 @@ def _parsed(body: bytes) -> dict[str, Any] | None:
 
 
 async def _send(
-    upstream: Upstream, method: str, url: str, data: bytes, headers: Mapping[str, str]
+    upstream: Upstream, method: str, url: str, data: TextWithFiles, headers: Mapping[str, str]
 ) -> tuple[int, Mapping[str, str], bytes]:
     """Return a reply's status, headers and body. The request's memory limit does not apply, since it is too late."""
-    body = bytearray()
+    body, headers = bytearray(), {**_HEADERS, **headers}
+    if data.size > MIB and data.files:
+        headers["Content-Length"], patience = str(data.size), {WAIT_S: PREPARATION_S}
+        sending = upstream.http.stream(method, url, content=data, headers=headers, extensions=patience)
+    else:
+        sending = upstream.http.stream(method, url, content=b"".join(data.chunks()), headers=headers)
     try:
-        async with upstream.http.stream(method, url, content=data, headers={**_HEADERS, **headers}) as reply:
+        async with sending as reply:
             async for part in reply.aiter_bytes():
                 body += part
                 if len(body) > _REPLY_BYTES_MAX:

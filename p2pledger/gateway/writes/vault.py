@@ -8,7 +8,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 import structlog
@@ -22,12 +22,17 @@ from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.sources.locator import Location
-from p2pledger.gateway.sources.vault import VaultReader, version_id
+from p2pledger.gateway.sources.vault import VaultReader
+from p2pledger.gateway.sources.vault_files import STORED_FILE
+from p2pledger.gateway.sources.vault_sessions import Readable, version_id
+from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, replaced_documents
 from p2pledger.gateway.writes.patching import patched
+from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     MALFORMED,
@@ -38,6 +43,8 @@ from p2pledger.gateway.writes.stored import (
     meta_version,
     parse_resource,
 )
+from p2pledger.gateway.writes.transaction_entries import write_request
+from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
@@ -60,6 +67,7 @@ _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
+_STORED_FILE = Fault(405, "not-supported", "This document was stored as a file. Change it with 'record document'.")
 _log = structlog.get_logger()
 _CACHED_S, _RETRY_S = 60.0, 1.0
 _REFERENCES_MAX = 64
@@ -108,6 +116,14 @@ class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
     entry: list[_Entry]
 
 
+class _Update(NamedTuple):
+    """A new version that has been checked."""
+
+    item: ExtractedResource
+    patient: str
+    earlier: Readable
+
+
 @dataclass(frozen=True, slots=True)
 class VaultWriter:
     """Creates and updates records in our vault. All methods raise RequestError, Unavailable or PeerFault."""
@@ -125,27 +141,29 @@ class VaultWriter:
         except RequestError:
             return interface.without_updates()
 
-    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+    async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update or patch one record. Only an erasure removes one from a vault."""
         kind, identifier = request.resource_type, request.identifier
         if request.method == "DELETE":
             raise RequestError(NO_METHOD)
+        if files:
+            raise RequestError(NEEDS_DOCUMENT)
         if request.condition is not None:
             raise RequestError(_NO_CONDITIONS)
         if identifier is None:
             return await self.create(query, kind, request.data)
         if not await self.versions.is_supported():
             raise RequestError(_NO_VERSIONS)
-        if request.method == "PUT":
-            return await self.update(query, kind, identifier, request.data, request.match)
-        _, update = await patched(self.records, query, request)
-        return replace(await self.update(query, kind, identifier, update.data, update.match), is_as_sent=False)
+        stored = await self._revise(query, await self._check_update(query, request))
+        return replace(stored, is_as_sent=request.method == "PUT")
 
-    async def update(
-        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
-    ) -> Stored:
-        """Store a new version of a record, provided that the caller has read its latest version."""
-        item, name = parse_resource(self._relative(data), resource_type), (resource_type, identifier)
+    async def _check_update(self, query: RecordQuery, request: WriteRequest) -> _Update:
+        """Check an update or a patch. The caller must have read the record's latest version."""
+        if request.method == "PATCH":
+            _, request = await patched(self.records, query, request)
+        identifier, match = str(request.identifier), request.match
+        item = parse_resource(self._relative(request.data), request.resource_type)
+        name = (request.resource_type, identifier)
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
         patient = self._owner(query, "u", item)
@@ -161,16 +179,22 @@ class VaultWriter:
         if len(meant) != 1 or (match or meta_version(item)) in (None, "*"):
             raise RequestError(VERSION_CONFLICT)
         ((earlier, before),) = meant
+        if before.place == STORED_FILE:
+            raise RequestError(_STORED_FILE)
         await self._require_visible(query, patient, sources(item) - sources(before))
+        return _Update(item, patient, earlier)
+
+    async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
+        item, patient, earlier = update
         pid = earlier.ticket.pid
-        change = Change(pid, "update", "/".join(name))
+        change = Change(pid, "update", name_of(item))
         async with query.trail.writing([change]):
             try:
                 taken = await self.directory.custodian.revise(item.data, (patient, pid), earlier.record.ref)
             except Rejected as error:
                 raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
             change.name = versioned(change.name, version_id(taken.ref))
-        return Stored(identifier, f'W/"{version_id(taken.ref)}"')
+        return Stored(item.resource["id"], f'W/"{version_id(taken.ref)}"')
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
@@ -178,18 +202,47 @@ class VaultWriter:
         (((_, identifier), tag),) = (await self._ingest(query, [entry], data)).items()
         return Stored(identifier, tag)
 
-    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
-        """Store a transaction of new records, and return each entry's status and location."""
+    async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
+        """Store a transaction of new records, and return each entry's status and location.
+
+        It may also update the documents that these replace. That is checked first, but stored in a step of its own.
+        """
         sent = _read(_Transaction, data)
-        if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
+        new = [one for one in sent.entry if one.request.method == "POST"]
+        if sent.type != "transaction" or not new:
             raise RequestError(_MALFORMED)
         if any(one.request.if_none_exist for one in sent.entry):
             raise RequestError(_NO_CONDITIONS)
-        stored = await self._ingest(query, sent.entry, data)
-        return [{"status": "201 Created", "location": "/".join(name)} for name in stored]
+        updates = await self._check_replaced(query, data) if len(new) < len(sent.entry) else []
+        stored = await self._ingest(query, new, await fingerprint(data, files), files)
+        created = ({"status": "201 Created", "location": "/".join(name)} for name in stored)
+        tags = [str((await self._revise(query, one)).tag) for one in updates]
+        updated = (
+            {"status": "200 OK", "location": name_of(x.item), "etag": y} for x, y in zip(updates, tags, strict=True)
+        )
+        return [next(created if one.request.method == "POST" else updated) for one in sent.entry]
+
+    async def _check_replaced(self, query: RecordQuery, data: bytes) -> list[_Update]:
+        """Check the entries of a transaction that create nothing. Each must update a document that is replaced."""
+        entries, patients = SentBundle.parse(data).entry, dict[str, str]()
+        for entry in (one for one in entries if (one.request.method, one.request.url) == ("POST", "DocumentReference")):
+            document = parse_resource(self._relative(bytes(entry.resource)), "DocumentReference")
+            patients |= dict.fromkeys(replaced_documents([document.resource]), self._owner(query, "c", document))
+        updates = dict[str, _Update]()
+        for entry in (one for one in entries if one.request.method != "POST"):
+            name = entry.request.url.removeprefix(f"{self.base}/").strip("/")
+            if name not in patients or name in updates or entry.request.method == "DELETE":
+                raise RequestError(_MALFORMED)
+            if not await self.versions.is_supported():
+                raise RequestError(_NO_VERSIONS)
+            request = write_request(entry, VAULT, self.base or "")
+            # This also opens the chart, in which a patch then finds the document by its id.
+            await self._require_visible(query, patients[name], [(request.resource_type, str(request.identifier))])
+            updates[name] = await self._check_update(query, request)
+        return [*updates.values()]
 
     async def _ingest(
-        self, query: RecordQuery, entries: Sequence[_Entry], data: bytes
+        self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files = NO_FILES
     ) -> dict[tuple[str, str], str | None]:
         """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
@@ -200,22 +253,29 @@ class VaultWriter:
             raise RequestError(_MALFORMED) from error
         if [one.resource_type for one in items] != [kind for kind, _ in names]:
             raise RequestError(_MALFORMED)
-        patients = await self._patients(query, items)
+        upload = VaultUpload(items, files)
+        records = [*map(upload.record_of, items)]  # A file is checked and logged as the record that points to it is.
+        if not all(query.caller.scopes.permit("c", one.resource) for one in items if one.resource_type == "Binary"):
+            raise RequestError(NO_SCOPE)
+        patients = await self._patients(query, records)
         own, named = {identifier for _, identifier in names}, defaultdict[str, set[tuple[str | None, str]]](set)
         own.update(name for item in items for name in identifiers_of(item.resource))
-        for item in items:
-            named[self._owner(query, "c", item)] |= {one for one in sources(item) if one[1] not in own}
+        owners = [self._owner(query, "c", one) for one in records]
+        for item, owner in zip(items, owners, strict=True):
+            named[owner] |= {one for one in sources(item) if one[1] not in own}
         for patient, referred in named.items():
             await self._require_visible(query, patient, referred)
         pids = dict(patients)
-        changes = [Change(pids[self._owner(query, "c", item)], "create", name_of(item)) for item in items]
+        changes = [Change(pids[owner], "create", name_of(item)) for item, owner in zip(items, owners, strict=True)]
         async with query.trail.writing(changes):
             try:
-                taken = await self.directory.custodian.take_in(bundle, patients)
+                if files:
+                    await upload.store_parts(self.directory.custodian, patients)
+                taken = await self.directory.custodian.take_in(upload.bundle() if files else bundle, patients)
             except Rejected as error:
                 raise _client_error(error) from error
-        for name, item in zip(names, items, strict=True):
-            self.records.locator.note(query, "/".join(name), Location(self._owner(query, "c", item)))
+        for name, owner in zip(names, owners, strict=True):
+            self.records.locator.note(query, "/".join(name), Location(owner))
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
 

@@ -9,6 +9,7 @@ from random import Random
 from tests.privacy.generators import readers, rounds
 from tests.privacy.generators.changes import Changes
 from tests.privacy.generators.charts import ChartBuilder
+from tests.privacy.generators.documents import add_documents
 from tests.privacy.generators.script import Script
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
 from tests.privacy.oracle.state import MODES, Settings, State
@@ -41,6 +42,8 @@ def generate(mode: str, seed: int) -> Case:
         changes.narrow_before_sequels()
     if mode != "wallet" and seed % 6 == 5:
         rounds.take_rare_routes(script)
+    if seed % 4 == 0:
+        add_documents(script, changes)
     return Case(start, tuple(script.steps), seed)
 
 

@@ -193,7 +193,19 @@ class Conversation:
             conditions = {CONDITIONS[name]: headers.pop(name) for name in CONDITIONS if name in headers}
             entry = {"request": {"method": method, "url": target, **conditions}} | ({"resource": body} if body else {})
             method, target, body = "POST", "/", {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
-        self._note_written(record, await self._send(method, target, body, headers))
+        if file := getattr(query, "file", None):
+            body = self._with_file(body, record, file)
+        response = await self._send(method, target, body, headers)
+        if file:
+            self._note_written(file, response, entry=1)
+        self._note_written(record, response)
+
+    def _with_file(self, bundle: resources.Resource, letter: Record, file: Record) -> resources.Resource:
+        """Add a file to the transaction that creates its letter. The two know each other by temporary URLs."""
+        binary = {"resource": self._installation.resource(file), "request": {"method": "POST", "url": "Binary"}}
+        entries = [{"fullUrl": letter.name, **bundle["entry"][0]}, {"fullUrl": file.name, **binary}]
+        text = json.dumps(bundle | {"entry": entries})
+        return json.loads(text.replace(letter.name, "urn:uuid:letter").replace(file.name, "urn:uuid:file"))
 
     def _creating(self, query: queries.Create) -> tuple[str, str, resources.Resource]:
         record = query.record
@@ -220,7 +232,7 @@ class Conversation:
             body["meta"] = {name: value for name, value in body["meta"].items() if name != "versionId"}
         return "PUT", target, body
 
-    def _note_written(self, record: Record, response: Response) -> None:
+    def _note_written(self, record: Record, response: Response, entry: int = 0) -> None:
         installation = self._installation
         if record.site in installation.servers:
             if len(installation.servers[record.site].versions.get(record.name, ())) < record.version:
@@ -230,7 +242,8 @@ class Conversation:
         else:
             if record.version == 1:
                 where = (
-                    response.headers.get("location") or json.loads(response.body)["entry"][0]["response"]["location"]
+                    response.headers.get("location")
+                    or json.loads(response.body)["entry"][entry]["response"]["location"]
                 )
                 installation.vault_ids[record.id] = where.rpartition("/")[2]
             installation.note_places([record])

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from tests import cda
 from tests import consents as pcf
 from tests.privacy.harness.machine import START_S
 from tests.privacy.oracle.consents import ANYBODY, EXPIRY_S, Consent, Merge, Selection
@@ -22,6 +23,7 @@ _SENSITIVE_CODES = {
     ("product", "HIV"): {"system": _RXNORM, "code": "152970", "display": "ritonavir 100 mg capsule"},
     ("text", "HIV"): {"system": "urn:example:local", "code": "L17", "display": "HIV 1/2 antigen and antibody"},
 }
+_IN_CDA = {"HIV": cda.HIV_TEST, "PSY": cda.SCHIZOPHRENIA, "ETH": f'<value code="ETH" codeSystem="{cda.ACT_CODE}"/>'}
 _LISTS = ("result", "hasMember", "derivedFrom", "focus", "basedOn", "imagingStudy", "appointment", "reasonReference")
 _PATHS = {
     **{element: f"{element}[]" for element in (*_LISTS, "target")},
@@ -44,7 +46,7 @@ def resource(record: Record, server: str, gateway: str) -> Resource:
     """Return a record as the server with this base URL has it. A vault has no URL."""
     found: Resource = {"resourceType": record.type, "id": record.id, "meta": {"versionId": str(record.version)}}
     if record.type == "Binary":
-        found |= {"contentType": "text/plain", "data": base64.b64encode(record.marker.encode()).decode()}
+        found |= _file(record)
     else:
         found["text"] = {
             "status": "generated",
@@ -92,6 +94,16 @@ def patient(record: Record, chart: Chart, merges: Sequence[Merge]) -> Resource:
     return found
 
 
+def _file(record: Record) -> Resource:
+    """Return a record's marker as a text, or in a CDA document that has its label in an entry or on a section."""
+    if record.labelled_by != "document":
+        return {"contentType": "text/plain", "data": base64.b64encode(record.marker.encode()).decode()}
+    entry, section = _IN_CDA.get(record.label, ""), cda.confidential() if record.label == "R" else ""
+    document = cda.cda(entry, section=section)
+    data = document + b" " * (-(len(document) + 4) % 3) + b"<!--%s-->" % record.marker.encode()
+    return {"contentType": "text/xml", "data": base64.b64encode(data).decode()}
+
+
 def _date(found: Resource, record: Record) -> None:
     if record.day is None:
         return
@@ -118,6 +130,9 @@ def _label(found: Resource, record: Record) -> None:
     security = pcf.labels(record.label)["securityLabel"]
     if record.labelled_by == "security":
         found["meta"]["security"] = security
+    elif record.labelled_by == "document":
+        if record.type != "Binary":
+            _put(found, _PATHS["DocumentReference.file"], _file(record))
     elif record.labelled_by == "contained":
         code = {"coding": [_SENSITIVE_CODES["code", record.label]]}
         subject = {"reference": f"Patient/{record.chart}"}

@@ -1,5 +1,6 @@
 """A hospital's FHIR server, which keeps every version, and can fail, leave records out, mix up patients, or be slow."""
 
+import base64
 import json
 import re
 from collections.abc import Iterator, Sequence
@@ -94,6 +95,10 @@ class UpstreamServer:
             return Response(int(done["status"]), body, {"location": done["location"], "etag": done["etag"]})
         if any("resource" not in one and self._is_referred_to(one["request"]["url"]) for one in sent["entry"]):
             return self._error(409)
+        text = json.dumps(sent["entry"])
+        for entry in (one for one in sent["entry"] if one.get("fullUrl", "").startswith("urn:")):
+            text = text.replace(entry["fullUrl"], f"{entry['resource']['resourceType']}/{_id_of(entry['resource'])}")
+        sent = sent | {"entry": json.loads(text)}
         entries = [
             {"response": self._stored(x["resource"]) if "resource" in x else {"status": "204"}} for x in sent["entry"]
         ]
@@ -104,8 +109,8 @@ class UpstreamServer:
         return any(f'{name}"' in json.dumps(versions[-1]) for versions in self.versions.values())
 
     def _stored(self, sent: Resource) -> dict[str, str]:
-        """Store the next version. A new record gets the id that goes with its number, which the oracle expects."""
-        identifier = sent.get("id") or sent["identifier"][0]["value"].replace("num", "rec")
+        """Store the next version."""
+        identifier = _id_of(sent)
         name = f"{sent['resourceType']}/{identifier}"
         version = len(self.versions.get(name, ())) + 1
         self.put(sent | {"id": identifier, "meta": sent["meta"] | {"versionId": str(version)}})
@@ -122,6 +127,8 @@ class UpstreamServer:
                     every = (one[-1] for name, one in self.versions.items() if name.startswith("Patient/"))
                     ids = [f"Patient/{one['id']}" for one in found]
                     found += [one for one in every if any(self._matches(one, "link", each) for each in ids)]
+                elif (kind, name) == ("Binary", "_summary"):
+                    found = [{key: each for key, each in one.items() if key != "data"} for one in found]
                 elif name not in ("_count", "_offset", "_summary"):
                     found = [one for one in found if any(self._matches(one, name, x) for x in value.split(","))]
         except KeyError:
@@ -166,6 +173,13 @@ class UpstreamServer:
         ]
         entries += [{"resource": self._outcome("incomplete"), "search": {"mode": "outcome"}}] if is_cut else []
         return Response.of(bundle | {"entry": entries} if entries else bundle)
+
+
+def _id_of(sent: Resource) -> str:
+    """A new record gets the id that goes with its number or its marker, which the oracle expects."""
+    if sent["resourceType"] == "Binary":
+        return re.findall(rb"MARK(REC\d+X)", base64.b64decode(sent["data"]))[0].decode().lower()
+    return sent.get("id") or sent["identifier"][0]["value"].replace("num", "rec")
 
 
 def _served(kind: str) -> Resource:

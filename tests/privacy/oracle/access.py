@@ -146,10 +146,23 @@ class Access(Labelling):
     def may_see_file(self, caller: Caller, file: Record) -> Verdict:
         """Consents must allow every record that points to a file. Scopes and limits must cover at least one."""
         documents = self.documents(file)
-        if not documents or self.state.settings.in_vault(file.site):
+        if not documents:
             return NO
         visible = [self.may_see(caller, one) for one in documents]
+        if self.state.settings.in_vault(file.site):
+            return self._may_see_stored_file(caller, file, Verdict.agreed(visible))
         return min(*(self.may_see_in_chart(caller, one) for one in documents), Verdict.agreed(visible))
+
+    def _may_see_stored_file(self, caller: Caller, file: Record, by_documents: Verdict) -> Verdict:
+        """In a vault, one visible record will do, but the file has the labels of all, and is a record of its own."""
+        labels = self.labels(file)
+        by_labels = max(
+            Verdict.agreed(self.allows(caller, one, some) for some in {labels.sure, labels.possible})
+            for one in self.documents(file)
+        )
+        selections = (x for one in self.state.consents for x in (one.only, one.excludes) if x)
+        is_selective = any(one.kind not in ("label", "person", "purpose") for one in selections)
+        return min(by_documents, by_labels, EITHER if is_selective else YES)
 
     def documents(self, file: Record) -> list[Record]:
         """Return the records that must all be visible for a file to be."""

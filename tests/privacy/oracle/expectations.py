@@ -225,6 +225,10 @@ class Oracle(Access):
                 return DUE if has_letter or record.links else OPTIONAL
             return OPTIONAL if record.chart is None and self.is_labelled(record) else DUE
         is_served = is_current and record.chart and (settings.mode == "wallet" or not caller.is_patient)
+        if record.type == "Binary":
+            is_old = record.site == THEIRS and settings.other_is_old
+            needs = (self._need_by_id(caller, one, located) for one in self.documents(record))
+            return OPTIONAL if is_old else max(needs, default=OPTIONAL)
         is_found = record.name in located or record.type == "Patient"
         return DUE if is_served and is_found and self._need_of_type(record) is DUE else OPTIONAL
 

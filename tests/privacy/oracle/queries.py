@@ -121,6 +121,8 @@ class Create:
     """Whether it is a conditional update, by the record's own new number."""
     refers_by_search: bool = False
     """Whether it names its target in a conditional reference."""
+    file: Record | None = None
+    """The Binary that is submitted in the same transaction."""
 
 
 @dataclass(frozen=True, slots=True)

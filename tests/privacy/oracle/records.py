@@ -53,7 +53,8 @@ class Record:
     last_day: str | None = None
     label: str | None = None
     """Why the record itself is sensitive, if it is."""
-    labelled_by: Literal["security", "code", "contained", "product", "text"] = "security"
+    labelled_by: Literal["security", "code", "contained", "product", "text", "document"] = "security"
+    """With `document`, the record is or has a CDA document, which gives it its label, if any."""
     links: tuple[Link, ...] = ()
     category: str | None = None
     code: str | None = None

@@ -91,7 +91,11 @@ class Exchange:
             one
             for one in self.state.records
             if one.marker in self.text
-            or (one.type == "Binary" and base64.b64encode(one.marker.encode()).decode() in self.text)
+            # A file's marker begins at a multiple of three bytes, so its first fifteen have one form in base64.
+            or (
+                one.type in ("Binary", "DocumentReference")
+                and base64.b64encode(one.marker[:15].encode()).decode() in self.text
+            )
             or (one.type, one.id, str(one.version)) in present
         ]
 

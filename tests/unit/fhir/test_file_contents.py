@@ -7,7 +7,7 @@ import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.cda import DEPTH_MAX, read_cda
-from p2pledger.fhir.file_contents import examine, with_findings
+from p2pledger.fhir.file_contents import examine, examine_start, with_findings
 from p2pledger.fhir.spans import ExtractedResource
 from tests.cda import ACT_CODE, HIV_TEST, ICD_10_CM, SCHIZOPHRENIA, cda, confidential
 
@@ -90,6 +90,13 @@ def test_the_hospital_decides_how_unexamined_content_counts(tmp_path, data, is_e
     (tmp_path / "settings.toml").write_text('unexamined_files = "restricted"')
     assert labels_of(letter(data)) == set()
     assert labels_of(letter(data), LabellingPolicy.of_folder(tmp_path)) == (set() if is_examined else {"R"})
+
+
+def test_the_start_of_a_file_is_enough_only_if_no_codes_can_follow():
+    scanned = UNSTRUCTURED.replace(b'"N"', b'"R"')
+    assert examine_start(scanned[: scanned.index(b"AAAA")]) == examine([scanned]) != examine([UNSTRUCTURED])
+    assert examine_start(SCAN) == examine([SCAN])
+    assert examine_start(cda(narrative="<!--<nonXMLBody>-->")[:-100]) is None
 
 
 def test_a_portrait_is_not_an_unexamined_file():

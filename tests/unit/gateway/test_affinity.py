@@ -44,7 +44,10 @@ async def echo(worker: int, request: Request) -> HttpReply:
     assert request.client is not None
     assert request.scope.get(VERIFIED_CALLER) == (SIGNED if "portal" in request.headers else None)
     seen = f"{worker} {request.client.host} {request.path_params['id']} {request.query_params}"
-    return HttpReply(await read_body(request, 1_000_000), {"Seen": seen})
+    body = await read_body(request, 1_000_000)
+    if "streamed" in request.query_params:
+        return HttpReply(b"", {"Content-Length": str(3 * len(body))}, stream=[body] * 3)
+    return HttpReply(body, {"Seen": seen})
 
 
 @pytest.fixture
@@ -75,6 +78,13 @@ async def test_a_caller_has_one_worker_and_the_first_has_what_is_shared(fronts: 
         for kind, headers, worker in [*cases, ("$export", CALLERS[1], 0), ("Subscription", CALLERS[1], 0)]:
             answer = await http.post(f"/{kind}/7?a=b", headers=headers, content=b"x" * 500_000)
             assert (answer.headers["seen"], answer.content) == (f"{worker} 127.0.0.1 7 a=b", b"x" * 500_000)
+
+
+async def test_a_streamed_response_passes_between_workers(fronts: list[httpx2.AsyncClient]) -> None:
+    for query, expected in (("streamed", b"x" * 1_500_000), ("", b"x" * 500_000)) * 2:
+        assert (
+            await fronts[0].post(f"/Patient/7?{query}", headers=CALLERS[1], content=b"x" * 500_000)
+        ).content == expected
 
 
 @pytest.mark.parametrize(("pause_s", "status"), [(0, 413), (15, 503), (100, 503)])

@@ -12,6 +12,7 @@ from p2pledger.gateway.api.responses.metadata import configuration
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
+from p2pledger.http.errors import FHIR_JSON
 from tests.unit.gateway.place import Place, about_ann
 from tests.unit.gateway.vaults import vault_place
 
@@ -45,7 +46,7 @@ def record(kind: str) -> dict[str, Any]:
     """One about the patient, whatever its type calls her."""
     about = {} if kind == "Patient" or OVERLAY.types[kind].source == "directory" else about_ann(kind)
     if kind == "Binary":
-        about = {"securityContext": {"reference": "Patient/ann"}}
+        about = {"securityContext": {"reference": "Patient/ann"}, "contentType": "text/plain", "data": "AAAA"}
     if kind == "DocumentReference":
         about["content"] = [{"attachment": {"url": "Binary/x"}}]
     return {"resourceType": kind, "id": "ann" if kind == "Patient" else "x", "meta": {"versionId": "1"}, **about}
@@ -88,7 +89,7 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
             found = await place.http.request(
                 method,
                 f"{place.url}/{path}",
-                headers={**who, "If-Match": 'W/"1"', "Accept": "application/fhir+json"},
+                headers={**who, "If-Match": 'W/"1"', "Accept": FHIR_JSON, "Content-Type": FHIR_JSON},
                 content=json.dumps([{"op": "add", "path": "/language", "value": "en"}] if code == "patch" else about),
             )
             if code not in listed:

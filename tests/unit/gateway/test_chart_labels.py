@@ -251,8 +251,10 @@ def test_the_gateway_can_search_for_every_record_that_passes_labels_by_referring
 
 
 async def test_a_list_of_letters_does_not_download_them_from_a_server_that_cannot_search_files() -> None:
-    letter = a("DocumentReference", "letter", content=[{"attachment": {"url": "Binary/scan"}}])
-    server = ChartServer(letter, a("Binary", "scan", meta=marked()))
+    letter = a(
+        "DocumentReference", "letter", content=[{"attachment": {"contentType": "image/png", "url": "Binary/scan"}}]
+    )
+    server = ChartServer(letter, a("Binary", "scan", contentType="image/png", meta=marked()))
     assert await server.labels("DocumentReference/letter") == {"letter": HIV}
     server.failure = lambda url: 500 if url.path.endswith("/Binary") else None
     assert await server.labels("DocumentReference/letter") == {"letter": HIV}

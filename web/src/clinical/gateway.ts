@@ -104,7 +104,7 @@ export class GatewaySource implements Source {
 
   async binary(id: string): Promise<SourceRecord | null> {
     const { status, body } = await this.get(`Binary/${id}`)
-    if (status === 403 || status === 404) return null
+    if ([403, 404, 413].includes(status)) return null // 413: too large for the portal.
     if (status !== 200) throw new Unavailable(`the gateway answered with status ${status}`)
     return recordOf(body)
   }

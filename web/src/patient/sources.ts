@@ -53,7 +53,8 @@ class VaultSource implements Source {
   private async contents() {
     if (this.opened) return this.opened
     const chart = await this.open()
-    const newestFirst = chart.listed.toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
+    // A file that is filed with its document is opened from there, and is no entry of its own.
+    const newestFirst = chart.listed.filter((one) => one.type !== 'Binary' || one.resourceClass !== 'document').toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
     return (this.opened = { chart, left: Map.groupBy(newestFirst, (one) => sectionOf(one.resourceClass, one.type)) })
   }
 }

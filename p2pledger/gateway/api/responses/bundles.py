@@ -2,11 +2,12 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from starlette.responses import Response
 
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.api.responses.files import NOT_EXAMINED
 from p2pledger.gateway.api.responses.reply import NOTICE_HEADER, SENSITIVE_NOTICE, HttpReply, headers_of, tags_of
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.search import ReleasedPage
@@ -59,10 +60,16 @@ def batch_reply(replies: Sequence[Response]) -> HttpReply:
     return HttpReply(b'{"resourceType":"Bundle","type":"batch-response","entry":[' + entries + b"]}")
 
 
-def transaction_reply(results: Sequence[Mapping[str, str] | Response]) -> HttpReply:
-    """Return a transaction-response, given the status, location and version of each write, and each read's response."""
+def transaction_reply(results: Sequence[Mapping[str, str] | Response], unexamined: Collection[int] = ()) -> HttpReply:
+    """Return a transaction-response, given the status, location and version of each write, and each read's response.
+
+    `unexamined` has the positions of the files that could not be examined.
+    """
     entries = b",".join(
-        _batch_entry(one) if isinstance(one, Response) else json.dumps({"response": one}).encode() for one in results
+        _batch_entry(one)
+        if isinstance(one, Response)
+        else json.dumps({"response": {**one, "outcome": NOT_EXAMINED} if place in unexamined else one}).encode()
+        for place, one in enumerate(results)
     )
     return HttpReply(b'{"resourceType":"Bundle","type":"transaction-response","entry":[' + entries + b"]}")
 

@@ -1,6 +1,6 @@
 """Define the response type that routes return, and build the responses that contain no records."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from p2pledger.gateway.disclosure.gate import Released
@@ -24,6 +24,8 @@ class HttpReply:
     headers: Mapping[str, str] = field(default_factory=dict)
     media_type: str = FHIR_JSON
     status: int = 200
+    stream: Iterable[bytes] | None = None
+    """A large body, in place of `body`. The headers then have its type and length."""
 
 
 def empty(status: int, headers: Mapping[str, str] | None = None) -> HttpReply:

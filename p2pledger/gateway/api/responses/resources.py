@@ -1,8 +1,7 @@
-"""Write one released record or document: version headers, conditional reads, and the raw content of a Binary."""
+"""Write one released record or document, with its version headers, and answer conditional reads."""
 
 import json
 import re
-from base64 import b64decode
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import format_datetime, parsedate_to_datetime
@@ -11,24 +10,19 @@ from starlette.requests import Request
 
 from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
 from p2pledger.gateway.disclosure.gate import Released
-from p2pledger.gateway.errors import NO_FORMAT, NO_UPSTREAM
-from p2pledger.gateway.formats.media_types import negotiate
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import FHIR_JSON, RequestError
+from p2pledger.http.errors import FHIR_JSON
 
 _VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")
-_MEDIA_TYPE = re.compile(r"[\w.+-]+/[\w.+-]+(?:;[ -~]*)?", re.ASCII)
-_NO_SCRIPTS = {"Content-Security-Policy": "sandbox; default-src 'none'"}
-"""An HTML or SVG attachment must not run scripts with the gateway's origin."""
 
 
 def resource_reply(request: Request, urls: BaseUrls, released: Released, elements: Parameters = ()) -> HttpReply:
     """Return a record, with only the elements that were asked for, or 304 if the reader already has this version."""
-    return _conditional_reply(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
+    return conditional_reply(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
 
 
 def own_resource_reply(urls: BaseUrls, released: Released, status: int = 200) -> HttpReply:
@@ -52,7 +46,8 @@ def emergency_summary_reply(released: Released) -> HttpReply:
     return document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
 
 
-def _conditional_reply(request: Request, released: Released, body: bytes) -> HttpReply:
+def conditional_reply(request: Request, released: Released, body: bytes) -> HttpReply:
+    """Return this body with the version headers of the released record, or 304."""
     resource, headers = released.matches[0].item.resource, headers_of(released)
     version = next(values_at(resource, ["meta", "versionId"]), None)
     updated = _time(next(values_at(resource, ["meta", "lastUpdated"]), ""))
@@ -67,23 +62,6 @@ def _conditional_reply(request: Request, released: Released, body: bytes) -> Htt
         since = _time(request.headers.get("if-modified-since", ""))
         is_known = since is not None and updated is not None and updated <= since
     return HttpReply(b"", headers, status=304) if is_known else HttpReply(body, headers)
-
-
-def binary_reply(request: Request, urls: BaseUrls, released: Released) -> HttpReply:
-    """Return a Binary as a resource if the request names a FHIR format, and otherwise as its own content."""
-    binary = released.matches[0].item
-    accepted, named = request.headers.get("accept", ""), request.query_params.get("_format")
-    if named is not None and negotiate(named) is None:
-        raise RequestError(NO_FORMAT)
-    if named is not None or "fhir" in accepted:
-        return resource_reply(request, urls, released)
-    try:
-        content = b64decode(binary.resource["data"])
-    except (KeyError, TypeError, ValueError) as error:
-        raise RequestError(NO_UPSTREAM) from error
-    stated, reply = str(binary.resource.get("contentType")), _conditional_reply(request, released, content)
-    media_type = stated if _MEDIA_TYPE.fullmatch(stated) else "application/octet-stream"
-    return HttpReply(reply.body, {**reply.headers, **_NO_SCRIPTS, "Content-Type": media_type}, status=reply.status)
 
 
 def _time(text: object) -> datetime | None:

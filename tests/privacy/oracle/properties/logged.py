@@ -32,15 +32,10 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "update")
         if not any(name.startswith(query.record.name) for one in logged for name in one.records):
             yield _finding("write not logged", exchange, query.record)
-    if (
-        written
-        and written.chart
-        and not any(
-            one.action in ("create", "update") and _names(one, written, exchange)
-            for one in _details(judge, exchange, written.chart)
-        )
-    ):
-        yield _finding("write not logged", exchange, written)
+    for record in filter(None, (written, getattr(query, "file", None))) if written and written.chart else ():
+        details = _details(judge, exchange, record.chart)
+        if not any(one.action in ("create", "update") and _names(one, record, exchange) for one in details):
+            yield _finding("write not logged", exchange, record)
     yield from _counted(judge, exchange)
     yield from _refused(judge, exchange)
     yield from _wrong_patient(judge, exchange)

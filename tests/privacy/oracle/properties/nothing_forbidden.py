@@ -107,12 +107,17 @@ def _touched(exchange: Exchange) -> list[str]:
     if isinstance(query, queries.Update):
         return [query.record.name]
     found = [one.name for one in exchange.state.current.values() if one.number == query.unless]
-    return [*query.record.targets(), *found]
+    if query.record.type == "Binary":  # A file names its patient as every record does.
+        return [one for one in query.record.targets() if not one.startswith("Patient/")]
+    return [*(one for one in query.record.targets() if query.file is None or one != query.file.name), *found]
 
 
 def _is_hidden(judge: Judge, exchange: Exchange, name: str) -> bool:
     views = judge.views(exchange)
-    record = views[-1].state.current.get(name)
+    record, subject = views[-1].state.current.get(name), exchange.ask.caller.subject
+    uploads = (x for x in judge.transcript.before(exchange) if x.written and x.written.type == "Binary")
+    if any((one.written.name, one.ask.caller.subject) == (name, subject) for one in uploads):
+        return False  # Its uploader may attach it.
     return record is not None and Verdict.agreed(one.may_see(exchange.ask.caller, record) for one in views) is NO
 
 
