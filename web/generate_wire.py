@@ -77,6 +77,7 @@ MODULES = {
         "vault.effects_wire:EssentialsReply",
         "vault.privacy_wire:ScopeReply",
     ),
+    "summary": ("vault.summary_wire:PrioritiesReply", "vault.summary_wire:RecordOrigin"),
     "access": ("health.access.contracts:Access", "health.identity.directory:KeyOwner"),
     "wallet": ("vault.wallet_wire:WalletCopyReply",),
     "carers": (

@@ -8,7 +8,7 @@ export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
 const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
 /** Areas that are a download of their own, for the screens that need them. */
-export const LOADED_APART = ['consents', 'network', 'sources']
+export const LOADED_APART = ['clinical', 'consents', 'network', 'sources']
 /** Areas that the patient's screens do not use, or load apart. */
 const NOT_IN_PAGES = ['accounting', 'carers', 'effects', 'signin', 'staff', 'terms', 'wallet', ...LOADED_APART]
 const PLACEHOLDER = /\{(\w+)\}/g

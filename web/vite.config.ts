@@ -38,7 +38,7 @@ const worker: Plugin = {
     const names = Object.keys(bundle).filter((name) => /\.(js|css)$|latin-wght/.test(name)).sort()
     const files = ['./', 'icon.svg', ...names.filter((name) => !/^(assets\/(words|libraries)|pdf)\//.test(name))]
     const partsIn = (language: string) => ({
-      files: names.filter((name) => name.startsWith(`assets/words/${language}-`) || name.startsWith(`assets/words/consents/consents-${language}-`)),
+      files: names.filter((name) => name.startsWith(`assets/words/${language}-`) || ['clinical', 'consents'].some((area) => name.startsWith(`assets/words/${area}/${area}-${language}-`))),
       words: (sentencesIn(language).notices as Sentences | undefined)?.worker ?? {},
     })
     const source = [

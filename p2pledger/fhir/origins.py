@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 from urllib.parse import parse_qs
 
+from p2pledger.fhir.bundle_links import BundleLinks
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
@@ -49,6 +50,7 @@ class OriginResolver:
         self._roles: dict[str, Resource] = {}
         self._stays: dict[str, Mapping[str, Any]] = {}
         """Maps each encounter to its `partOf` reference."""
+        self.links = BundleLinks()
 
     @staticmethod
     def of(items: Iterable[ExtractedResource]) -> "OriginResolver":
@@ -56,6 +58,7 @@ class OriginResolver:
         origins = OriginResolver()
         for item in items:
             origins.add(item.resource, item.full_url)
+            origins.links.add(item)
         return origins
 
     def add(self, resource: Resource, full_url: str | None = None) -> None:

@@ -262,8 +262,11 @@ VAULT = Interface(
 Stored Provenance records are not served, because nothing here checks the records that they belong to. A Binary can be
 created only in a transaction.
 """
-SHARED_TYPES = frozenset(OVERLAY.chart_types) - {"Provenance"}
-"""The types that a gateway serves to other members. A Provenance could reveal a hidden record that it describes."""
+SHARED_TYPES = frozenset(OVERLAY.chart_types) - {"Provenance"} | {"Consent"}
+"""The types that a gateway serves to other members. A Provenance could reveal a hidden record that it describes.
+
+Of the upstream server's Consents, only advance directives are served, and only summaries ask for them.
+"""
 REMOTE = Interface(
     _without_patient_index(
         {name: replace(_OVERLAY[name], interactions=("read", "search-type")) for name in _FEDERATED}

@@ -106,6 +106,13 @@ _REVISION = re.compile(rf"(?P<kind>{'|'.join(_REVISIONS)})/(?P<index>\d+)/(?P<ea
 """Cannot match a real author's name, which always has exactly one slash."""
 _SOURCE = re.compile(r"From/(?P<first>\d+)-(?P<last>\d+)/(?P<source>.+)", re.DOTALL)
 """Sources are also stored as author names, each giving the source server of a range of indices."""
+_LINK = re.compile(r"Refers/(?P<index>\d+)/(?P<address>urn:[^/]+)/(?P<target>.+)", re.DOTALL)
+"""So are the targets of references that only a record's Bundle could resolve: `Refers/INDEX/URN/TYPE/NAME`."""
+
+
+def link_name(index: int, address: str, target: str) -> str:
+    """Return the string by which a manifest notes what a `urn:` reference in the record at `index` means."""
+    return f"Refers/{index}/{address}/{target}"
 
 
 def copies_of(entry: ManifestEntry) -> str:
@@ -266,6 +273,8 @@ class Manifest(Record, frozen=True):
         revisions = ((index, ref) for index, ref in self.revisions.items() if index not in indices)
         said |= {("author", revision_name(index, ref, self.change)) for index, ref in revisions}
         said |= {("author", name) for places, _, name in self._sources() if any(one.index in places for one in kept)}
+        links = ((index, link) for index, own in self.links.items() if index not in indices for link in own.items())
+        said |= {("author", link_name(index, *link)) for index, link in links}
         said |= {("encounter", encounter_name(entry.encounter)) for entry in kept if entry.encounter is not None}
         return replace(
             self,
@@ -309,6 +318,15 @@ class Manifest(Record, frozen=True):
     def sources(self) -> Mapping[int, str]:
         """Each record's source server, by index, if known. Empty in batches of release 0.1.0."""
         return {index: source for places, source, _ in self._sources() for index in places}
+
+    @property
+    def links(self) -> Mapping[int, Mapping[str, str]]:
+        """By record index, the `Type/name` that each `urn:` reference means. Empty in batches up to release 0.3.0."""
+        found: dict[int, dict[str, str]] = {}
+        for one in self.handles:
+            if one.kind == "author" and (link := _LINK.fullmatch(one.name)) is not None:
+                found.setdefault(int(link["index"]), {})[link["address"]] = link["target"]
+        return found
 
     def _sources(self) -> Iterator[tuple[range, str, str]]:
         """Yield (indices, source, stored name) for each source."""

@@ -36,7 +36,11 @@ from p2pledger.vault.summary_wire import (
     FindCosigners,
     IdentifyPatient,
     ListPage,
+    ListPriorities,
+    ListSummaryPage,
     PatientKeyReply,
+    PrioritiesReply,
+    RecordOrigin,
 )
 from p2pledger.vault.wallet_wire import WalletCopyReply, WalletCopyRequest
 
@@ -270,7 +274,7 @@ class ListCosigned(Record, frozen=True, tag=222):
     """
 
     colleague: AccountKey
-    question: ListChanged | ListVersions | ListPage
+    question: ListChanged | ListVersions | ListPage | ListSummaryPage
 
 
 class DescribeReader(Record, frozen=True, tag=21):
@@ -379,6 +383,8 @@ class FindStaff(Record, frozen=True, tag=63):
 GatewayOrPatientRequest: TypeAlias = (
     ListAllowed
     | ListPage
+    | ListSummaryPage
+    | ListPriorities
     | DiscoveryRequest
     | IdentifyPatient
     | KeepCard
@@ -473,6 +479,12 @@ class PageReply(Record, frozen=True, tag=170):
 
     parts: tuple[AllowedPart, ...]
     windows: tuple[WindowContent, ...]
+
+
+class SummaryPageReply(PageReply, frozen=True, tag=250):
+    """A page, with the origins of its records."""
+
+    origins: tuple[RecordOrigin, ...]
 
 
 class CardsReply(Record, frozen=True, tag=28):
@@ -652,6 +664,8 @@ class IdentifierReply(Record, frozen=True, tag=41):
 CustodianReply: TypeAlias = (
     AllowedReply
     | PageReply
+    | SummaryPageReply
+    | PrioritiesReply
     | CosignersReply
     | DiscoveryReply
     | PatientKeyReply

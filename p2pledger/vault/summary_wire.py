@@ -5,6 +5,7 @@ from typing import Annotated, Literal, TypeAlias
 from msgspec import Meta
 
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
 
@@ -46,6 +47,46 @@ class ListPage(Record, frozen=True, tag=170):
     pid: Bytes16
     purpose: Purpose
     windows: Windows
+
+
+ALERT, LATEST = "alert", "latest"
+"""The two names that a window of `ListSummaryPage` can have in place of classes. An older vault finds no such records.
+
+`alert` selects alerts, advance directives, implants and records of pregnancy, and `latest` the latest values of each
+test, however old they are.
+"""
+
+
+class ListSummaryPage(ListPage, frozen=True, tag=250):
+    """Like `ListPage`, but with the windows `ALERT` and `LATEST`. Reply: SummaryPageReply.
+
+    Release 0.3.0 refuses the request with E_FORMAT.
+    """
+
+
+class RecordOrigin(Record, frozen=True):
+    """What a reader needs in order to resolve a record's references, and references to it."""
+
+    ref: RecordRef
+    server: str
+    """The FHIR server that the record came from, as in `fhir.identity.source_of`. Empty if that is unknown."""
+    name: str | None
+    """Its FHIR id, or the substitute under which the vault knows it."""
+    links: tuple[tuple[str, str], ...]
+    """For each `urn:` reference that only its Bundle could resolve: the reference, and its target's `Type/name`."""
+
+
+class ListPriorities(Record, frozen=True, tag=251):
+    """Ask which of a patient's own records to load first. Reply: PrioritiesReply. Release 0.3.0 refuses the request."""
+
+    pid: Bytes16
+
+
+class PrioritiesReply(Record, frozen=True, tag=251):
+    """The records of the windows `ALERT` and `LATEST`."""
+
+    alerts: tuple[RecordRef, ...]
+    latest: tuple[RecordRef, ...]
 
 
 CANDIDATES_MAX = 16

@@ -37,7 +37,7 @@ def person(identifier: str, number: str, family: str = "Müller") -> Resource:
 
 
 def record(kind: str, identifier: str, **fields: Any) -> Resource:
-    about = "patient" if kind == "AllergyIntolerance" else "subject"
+    about = "patient" if kind in ("AllergyIntolerance", "Consent") else "subject"
     return {"resourceType": kind, "id": identifier, about: {"reference": "Patient/erika"}, **fields}
 
 
@@ -138,7 +138,7 @@ def letters() -> list[Resource]:
 
 
 def chart(number: str, allergen: str) -> list[Resource]:
-    """Return a chart without laboratory values. It has no vaccinations."""
+    """Return a chart with a single, old laboratory value. It has no vaccinations."""
     anaphylaxis = [{"manifestation": [{"text": "Anaphylaxis"}], "severity": "severe"}]
     active = coded(f"{TERMS}condition-clinical", "active")
     problems = {"Atrial fibrillation": "2018-11", "Chronic kidney disease, stage 3": "2021-04-19"}
@@ -155,6 +155,8 @@ def chart(number: str, allergen: str) -> list[Resource]:
             record("Condition", onset, code={"text": name}, clinicalStatus=active, onsetDateTime=onset)
             for name, onset in problems.items()
         ),
+        record("Consent", "dnr", status="active", scope=coded(f"{TERMS}consentscope", "adr", "Do not resuscitate")),
+        observation("laboratory", "6301-6", "INR", 9000, valueQuantity={"value": 2.4}),
         *vital_signs(),
         *letters(),
     ]

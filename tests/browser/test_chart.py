@@ -72,6 +72,8 @@ def waits_for_summary(visitor: Visitor, allergen: str, what: str) -> None:
     visitor.misses("Loading…")
     print(f"{what}, {RESULTS} results: medicines after {first_s:.1f} s, all after {time.monotonic() - began:.1f} s")
     visitor.misses("Incomplete")
+    expect(section(visitor, "Patient")).to_contain_text(re.compile("Alerts.*Do not resuscitate"))
+    expect(row(visitor, "INR")).to_contain_text("2.4")  # All other results are newer.
     expect(row(visitor, "Potassium")).to_contain_text(re.compile("6.8 mmol/L.*Critically high.*3.5–5.1 mmol/L"))
 
 
@@ -101,6 +103,8 @@ def reads_letters(visitor: Visitor) -> None:
     expect(visitor.page.get_by_role("dialog")).to_contain_text("No complications.")
     is_usable(visitor, "Page 2 of 2", "pdf")
     visitor.page.keyboard.press("Escape")
+    for more in section(visitor, "Letters and reports").get_by_role("button", name="Show more").all():
+        more.click()  # With two hospitals, the oldest letters are behind it.
     visitor.press("Transfer letter")
     expect(visitor.page.get_by_role("heading", name="Problems", level=4)).to_be_visible()
     is_usable(visitor, "Type 2 diabetes", "cda")
@@ -143,7 +147,7 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     if hospital == B:
         doctor.press("Open the chart of")
     waits_for_summary(doctor, ALLERGENS[hospital], f"emergency at {hospital}")
-    assert sum(url.endswith("/staff/gateway") for url in asked) <= 4, "each of these needs a review"
+    assert sum(url.endswith("/staff/gateway") for url in asked) <= 8, "each of these needs a review"
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \(1\d\d\)"))
     section(doctor, "Results").get_by_role("button", name="Load older entries").click()
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([345]\d\d\)"))

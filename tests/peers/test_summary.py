@@ -75,7 +75,7 @@ async def test_the_validator_accepts_summaries_and_refuses_one_without_allergies
         (tmp_path / name).mkdir()
     found = await of_two_hospitals(tmp_path / "overlay") | {"vault": await of_a_vault(tmp_path / "vault")}
     broken = json.loads(found["empty"])
-    del broken["entry"][0]["resource"]["section"][1]
+    del broken["entry"][0]["resource"]["section"][0]
     found["broken"] = json.dumps(broken).encode()  # Only the IPS profile forbids this, so it shows that it is applied.
     for name, data in found.items():
         (tmp_path / f"{name}.json").write_bytes(data)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tests.privacy.oracle.consents import Consent, Merge, Selection
-from tests.privacy.oracle.queries import Create, Everything, Ledger, Query, Read, Search
+from tests.privacy.oracle.queries import Create, Everything, Ledger, Query, Read, Search, Summary
 from tests.privacy.oracle.readers import Caller, RoleLimits, Scope
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Link, Record, record_id
 from tests.privacy.oracle.state import Settings, State
@@ -217,4 +217,20 @@ FAULT_CASES = {
         _VAULT, [replace(_VISIT, label="PSY")], _NORMAL, Create(_record("Observation", 4, _AT_THE_VISIT))
     ),
     "an answer does not say that the permission leaves out sensitive records": _case(_OPEN, [_RESULT], _RESULTS),
+    **{
+        f"a summary has no advance directive, in mode {settings.mode}": _case(
+            settings,
+            [
+                _record("Consent", 1),
+                _record("Consent", 2, label="PSY"),
+                _record("Flag", 3),
+                _record("Flag", 4, label="R"),
+            ],
+            _NORMAL,
+            Summary("ann"),
+            Everything("ann", ("Consent",)),
+            Everything("ann"),
+        )
+        for settings in (_OVERLAY, _VAULT)
+    },
 }

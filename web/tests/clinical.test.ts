@@ -2,12 +2,13 @@ import { readFileSync, readdirSync } from 'node:fs'
 import { describe, expect, test, vi } from 'vitest'
 import { attachmentsOf, textOf } from '../src/clinical/attachments'
 import { Chart } from '../src/clinical/chart.svelte'
+import { dosageText } from '../src/clinical/dosage'
 import { entryOf, isDangerous, newestFirst } from '../src/clinical/entries'
-import { type Json, dateText, dosageText, identityOf } from '../src/clinical/fhir'
+import { type Json, dateText, identityOf } from '../src/clinical/fhir'
 import { type Answer, GatewaySource } from '../src/clinical/gateway'
 import { safeTree } from '../src/clinical/html'
-import { linesOf, seriesOf, trendOf } from '../src/clinical/measurements'
 import { SECTIONS, SELECTORS, type Section } from '../src/clinical/sections'
+import { linesOf, seriesOf, trendOf } from '../src/clinical/series'
 import { type Page, type Source } from '../src/clinical/source'
 import { utf8 } from '../src/core/bytes'
 
@@ -15,7 +16,7 @@ vi.hoisted(() => vi.stubGlobal('navigator', { languages: ['en-GB'] }))
 
 const coded = (code: string) => ({ coding: [{ system: 'http://loinc.org', code }] })
 const recordOf = (resource: Json) => ({ key: JSON.stringify(resource), mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
-const entry = (resource: Json, section: Section = 'other') => entryOf({ resource, section, record: recordOf(resource), source: sourceOf('A') }, () => null)
+const entry = (resource: Json, section: Section = 'other') => entryOf({ resource, section, record: recordOf(resource), source: sourceOf('A') })
 const labels = (resource: Json, section?: Section) => entry(resource, section).badges.map((one) => one.text)
 const result = (day: number, valueQuantity: Json, more: Json = {}) => ({ resourceType: 'Observation', status: 'final', code: coded('2823-3'), effectiveDateTime: `2024-05-0${day}`, valueQuantity, ...more })
 const mmol = (value: number) => ({ value, unit: 'mmol/L' })
@@ -63,7 +64,7 @@ describe('entries', () => {
   })
 
   test('a dose keeps its period, its condition and its small digits', () => {
-    const dosage = { doseAndRate: [{ doseQuantity: { value: 0.0625, unit: 'mg' } }], timing: { repeat: { period: 1, periodUnit: 'wk' } }, asNeededBoolean: true }
+    const dosage = { doseAndRate: [{ doseQuantity: { value: 0.0625, unit: 'mg' } }], timing: { repeat: { period: 1, periodUnit: 'wk' as const } }, asNeededBoolean: true }
     expect(dosageText(dosage)).toBe('0.0625 mg · 1× every 1 week · as needed')
     expect(dosageText({ timing: { repeat: { period: 1, periodUnit: 'd', when: ['MORN', 'EVE'] } } })).toBe('2× a day, morning, evening')
   })
@@ -73,7 +74,7 @@ describe('entries', () => {
   })
 
   test('the banner has the current name and the medical record number', () => {
-    const patient = { name: [{ use: 'maiden', family: 'Old' }, { given: ['A', 'B'], family: 'New' }], identifier: [{ value: '1' }, { value: '2', type: coded('MR') }] }
+    const patient = { name: [{ use: 'maiden' as const, family: 'Old' }, { given: ['A', 'B'], family: 'New' }], identifier: [{ value: '1' }, { value: '2', type: coded('MR') }] }
     expect(identityOf(patient)).toMatchObject({ name: 'A B New', number: '2' })
   })
 
@@ -89,7 +90,7 @@ describe('entries', () => {
 describe('results', () => {
   const series = (...resources: Json[]) => seriesOf(resources.map((one) => entry(one)).sort(newestFirst))
 
-  test.each([[mmol(5.2), ['High']], [mmol(0), ['Low']], [mmol(5.1), []], [{ value: 20, unit: 'mg/dL' }, []], [{ ...mmol(6), comparator: '<' }, []]])('%j is flagged %j', (value, flags) => {
+  test.each([[mmol(5.2), ['High']], [mmol(0), ['Low']], [mmol(5.1), []], [{ value: 20, unit: 'mg/dL' }, ['Not compared with its range']], [{ ...mmol(6), comparator: '<' }, []]])('%j is flagged %j', (value, flags) => {
     expect(labels(result(1, value, { referenceRange: [{ low: mmol(3.5), high: mmol(5.1) }] }))).toEqual(flags)
   })
 
@@ -123,7 +124,7 @@ describe('a chart', () => {
     const table = readFileSync(new URL('../../p2pledger/fhir/compartments.py', import.meta.url), 'utf8')
     const pairs = [...table.matchAll(/^ {4}"([\w-]+)": "([\w-]+)",$/gm)]
     expect(pairs.length).toBeGreaterThan(30)
-    for (const [, type, name] of pairs) expect(SECTIONS.filter((one) => SELECTORS[one].classes.includes(name!) && (SELECTORS[one].types?.includes(type!) ?? true)), type).toHaveLength(1)
+    for (const [, type, name] of pairs) expect(SECTIONS.filter((one) => !SELECTORS[one].priority && SELECTORS[one].classes.includes(name!) && (SELECTORS[one].types?.includes(type!) ?? true)), type).toHaveLength(1)
   })
 })
 

@@ -30,6 +30,7 @@ from p2pledger.records.manifest import (
     ManifestEntry,
     copies_of,
     encounter_name,
+    link_name,
     revision_name,
     seal_manifest,
     source_names,
@@ -179,11 +180,12 @@ class _BatchMetadata:
     names: frozenset[str]
     sources: Mapping[int, str]
     lasting: Mapping[int, Mapping[int, bytes]]
+    links: Mapping[int, Mapping[str, str]]
 
     @staticmethod
     def of(batch: Manifest) -> "_BatchMetadata":
         """Extract these facts once, since a manifest can be long."""
-        return _BatchMetadata(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting)
+        return _BatchMetadata(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting, batch.links)
 
 
 def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _BatchMetadata) -> None:
@@ -197,5 +199,7 @@ def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _Batc
         handles.add("encounter", encounter_name(entry.encounter))
     if copies_of(entry) in before.names:
         handles.add("author", copies_of(entry))
+    for link in before.links.get(one.entry.index, {}).items():
+        handles.add("author", link_name(entry.index, *link))
     revision = revision_name(entry.index, one.ref, "relabelled")
     handles.put(HandleName(one.ref.batch_id, "author", revision))

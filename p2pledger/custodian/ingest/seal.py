@@ -18,6 +18,7 @@ from p2pledger.client.encryption import new_key
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, LeftOutCount, OnLeftOut
+from p2pledger.fhir.bundle_links import LinkTarget
 from p2pledger.fhir.clinical_dates import clinical_date, months_of
 from p2pledger.fhir.compartments import class_of
 from p2pledger.fhir.identity import BY_BYTES, is_server_id, name_of, source_of
@@ -46,6 +47,7 @@ from p2pledger.records.manifest import (
     copies_name,
     encounter_name,
     label_handle,
+    link_name,
     revision_name,
     seal_manifest,
     seal_record,
@@ -161,7 +163,11 @@ class IngestContext:
         """Return the identifier by which a record is recognised if it is ingested again, or a keyed hash of
         its bytes.
         """
-        return name_of(item) or BY_BYTES + self.custodian.derived(b"record" + pid + sha256(item.data)).hex()
+        return name_of(item) or self.substitute_name(sha256(item.data), pid)
+
+    def substitute_name(self, digest: bytes, pid: bytes) -> str:
+        """Return the name of a record that has no id or identifier, given the SHA-256 of its bytes."""
+        return BY_BYTES + self.custodian.derived(b"record" + pid + digest).hex()
 
     def capsule_of(self, key: bytes, ref: RecordRef, pid: bytes) -> bytes | None:
         """Return the capsule for a record's content key, or None if this context makes no capsules."""
@@ -371,6 +377,7 @@ def prepare_part(
         for kind, named in about.named():
             handles.add(kind, named)
         _mark(handles, index, about, origin)
+        _link(handles, index, part.origins.links.of(item.resource), origin)
         if earlier is not None:
             handles.put(HandleName(earlier.batch_id, "author", revision_name(index, earlier, part.change)))
         sealed = Sealed.of(item.data, RecordRef(batch_id, index), origin, patient)
@@ -450,6 +457,13 @@ def _mark(handles: Handles, index: int, about: "_Facts", origin: IngestContext) 
     if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
         handles.add("author", copies)
     mark_lasting(handles, index, (about.month, about.last_month), origin)
+
+
+def _link(handles: Handles, index: int, links: Sequence[tuple[str, LinkTarget]], origin: IngestContext) -> None:
+    """Note what a record's `urn:` references mean, since the `fullUrl`s of its Bundle are not stored."""
+    for address, target in links:
+        name = target.name if isinstance(target.name, str) else origin.substitute_name(target.name, handles.pid)
+        handles.add("author", link_name(index, address, f"{target.resource_type}/{name}"))
 
 
 def mark_lasting(

@@ -11,7 +11,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.service.access_preview import AccessPreview
-from p2pledger.custodian.service.chart_pages import page_of
+from p2pledger.custodian.service.chart_pages import classes_in, page_of
+from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, origins_of
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.known_restrictions import KnownRestrictions, binding_consents
@@ -34,7 +35,7 @@ from p2pledger.records.essentials import essentials_id
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.request_search import RecordGroup, RequestVariant, variants
 from p2pledger.records.vault import Vault
-from p2pledger.records.version_history import Lineage
+from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.vault.custodian_wire import (
     AllowedPart,
     AllowedRecord,
@@ -44,9 +45,10 @@ from p2pledger.vault.custodian_wire import (
     ListChanged,
     ListVersions,
     PageReply,
+    SummaryPageReply,
     VersionsReply,
 )
-from p2pledger.vault.summary_wire import Coverage, ListPage
+from p2pledger.vault.summary_wire import ALERT, LATEST, Coverage, ListPage, ListSummaryPage, PrioritiesReply
 from p2pledger.wallet.consents import ConsentCard
 
 LISTS_MAX = 4
@@ -59,7 +61,7 @@ _HALF = 16
 
 
 class ChartLists:
-    """The handler for `ListAllowed`, `ListChanged`, `ListPage` and `ListVersions` on one vault.
+    """The handler for `ListAllowed`, `ListChanged`, `ListPage`, `ListPriorities` and `ListVersions` on one vault.
 
     A `colleague` is somebody who will sign the reader's access too (`ListCosigned`).
     """
@@ -67,6 +69,7 @@ class ChartLists:
     def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
         self._ledger, self._vault, self._cards = ledger, vault, cards
         self._listing = trio.Semaphore(LISTS_MAX)
+        self._priorities = ChartPriorities(vault)
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
         """Batches that the chain is known to have."""
         self._batches = LRUCache[bytes, frozenset[bytes]](COMMITTED_MAX, lambda ids: min(len(ids) + 1, COMMITTED_MAX))
@@ -176,7 +179,7 @@ class ChartLists:
         colleague: AccountKey | None = None,
     ) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
-        wanted = {name for window in request.windows for name in window.classes}
+        wanted = {name for window in request.windows for name in classes_in(window)}
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
@@ -192,11 +195,29 @@ class ChartLists:
             def cut() -> PageReply:
                 entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
                 allowed_parts = [_allowed_part(part, chart, entries) for part in parts]
-                return page_of(
-                    allowed_parts, request.windows, request.purpose, self._effective_coverage(coverage, manifests)
-                )
+                levels = self._effective_coverage(coverage, manifests)
+                if not isinstance(request, ListSummaryPage):
+                    return page_of(allowed_parts, request.windows, request.purpose, levels)
+                has_priorities = any(name in PRIORITY_CLASSES for one in request.windows for name in one.classes)
+                allowed = [one.ref for part in allowed_parts for one in part.records] if has_priorities else []
+                priorities = self._priorities.among(manifests, allowed)
+                page = page_of(allowed_parts, request.windows, request.purpose, levels, priorities)
+                listed = [one.ref for part in page.parts for one in part.records]
+                return SummaryPageReply(page.parts, page.windows, origins_of(manifests, listed))
 
             return await trio.to_thread.run_sync(cut)
+
+    async def priorities(self, pid: Bytes16) -> PrioritiesReply:
+        """Return which records a patient's own browser should load first. Raises Unavailable or StoreError."""
+
+        def select() -> PrioritiesReply:
+            manifests, withheld = list(self._vault.chart(pid)), self._vault.withheld()
+            refs = (manifest.ref(entry.index) for manifest, entry in last_versions(manifests))
+            found = self._priorities.among(manifests, [one for one in refs if str(one) not in withheld])
+            return PrioritiesReply(tuple(found[ALERT]), tuple(found[LATEST]))
+
+        async with self._listing:
+            return await trio.to_thread.run_sync(select)
 
     def _effective_coverage(
         self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest]

@@ -3,12 +3,18 @@
 Windows count only the records that the reader may see, so that paging reveals nothing about the others.
 """
 
-from collections.abc import Mapping, Sequence
+import math
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
+from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES
+from p2pledger.fhir.dates import instants
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives import limits
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply, WindowContent
 from p2pledger.vault.summary_wire import Coverage, RecordWindow
 
@@ -16,25 +22,38 @@ _WEAKEST_FIRST: tuple[Coverage, ...] = ("none", "limited", "full")
 
 
 def page_of(
-    parts: Sequence[AllowedPart], windows: Sequence[RecordWindow], purpose: Purpose, coverage: Mapping[str, Coverage]
+    parts: Sequence[AllowedPart],
+    windows: Sequence[RecordWindow],
+    purpose: Purpose,
+    coverage: Mapping[str, Coverage],
+    priorities: Mapping[str, Collection[RecordRef]] | None = None,
 ) -> PageReply:
-    """Select the records in `windows`, and group them into access requests. `coverage` is by resource class."""
+    """Select the records in `windows`, and group them into access requests.
+
+    `coverage` is by resource class. `priorities` has the records of the windows that name no class, such as `ALERT`.
+    """
     newest_first = sorted((one for part in parts for one in part.records), key=_recency, reverse=True)
-    contents, taken = list[WindowContent](), 0
+    contents, chosen, priorities = list[WindowContent](), set[RecordRef](), priorities or {}
     for window in windows:
-        matches = [one.ref for one in newest_first if _is_in(window, one)][window.skip :]
-        refs = tuple(matches[: _count_to_take(window, purpose, taken)])
-        levels = [coverage.get(name, "limited") for name in window.classes]
+        named = {ref for name in window.classes for ref in priorities.get(name, ())}
+        matches = [one.ref for one in newest_first if one.ref in named or _is_in(window, one)][window.skip :]
+        refs = tuple(matches[: _count_to_take(window, purpose, len(chosen))])
+        levels = [coverage.get(name, "limited") for name in classes_in(window)]
         weakest = min(levels or _WEAKEST_FIRST, key=_WEAKEST_FIRST.index)
         contents.append(WindowContent(refs, len(matches) > len(refs), weakest))
-        taken += len(refs)
+        chosen.update(refs)
 
-    chosen, requests = {ref for one in contents for ref in one.records}, list[AllowedPart]()
-    size = limits.BREAK_GLASS_RECORDS_MAX if purpose == "BTG" else max(taken, 1)
+    requests = list[AllowedPart]()
+    size = limits.BREAK_GLASS_RECORDS_MAX if purpose == "BTG" else max(len(chosen), 1)
     for part in parts:
         records = tuple(one for one in part.records if one.ref in chosen)
         requests += [replace(part, records=records[start : start + size]) for start in range(0, len(records), size)]
     return PageReply(tuple(requests), tuple(contents))
+
+
+def classes_in(window: RecordWindow) -> list[str]:
+    """Return the classes that a window's records can have."""
+    return [one for name in window.classes for one in PRIORITY_CLASSES.get(name, (name,))]
 
 
 def _count_to_take(window: RecordWindow, purpose: Purpose, taken: int) -> int:
@@ -55,5 +74,12 @@ def _is_in(window: RecordWindow, record: AllowedRecord) -> bool:
     )
 
 
-def _recency(record: AllowedRecord) -> tuple[str, bytes, int]:
-    return record.clinical_date or "", record.ref.batch_id, record.ref.index
+def _recency(record: AllowedRecord) -> tuple[float, bytes, int]:
+    return _start_ms(record.clinical_date), record.ref.batch_id, record.ref.index
+
+
+def _start_ms(date: str | None) -> float:
+    """Return when a date begins. The texts of times in different zones do not sort as the times do."""
+    with suppress(InvalidInput):
+        return instants(date, "date")[0]
+    return -math.inf

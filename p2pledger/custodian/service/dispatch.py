@@ -133,7 +133,7 @@ from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import DescribeStaff, StaffRequest
-from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, PatientKeyReply
+from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
 from p2pledger.vault.wire import Answer, Done
 from p2pledger.wallet.consents import ConsentCard
@@ -235,6 +235,8 @@ class CustodianDispatcher:
                 return await self._list(caller.key, request, None)
             case ListCosigned():
                 return await self._list(caller.key, request.question, request.colleague)
+            case ListPriorities():
+                return await self._lists.priorities(request.pid)
             case IdentifyPatient():
                 return await self._identify(request.account)
             case KeepCard():
@@ -489,7 +491,7 @@ def _patient_in(request: CustodianRequest) -> Bytes16 | None:
             return request.pid
         case ListChanged() | DescribeConsents():
             return _patient_in(request.question)
-        case ListCards() | ListSlips() | ListDetails() | KeepEmergencyNote():
+        case ListCards() | ListSlips() | ListDetails() | KeepEmergencyNote() | ListPriorities():
             return request.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return request.pid

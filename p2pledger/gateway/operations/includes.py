@@ -102,7 +102,12 @@ class IncludedRecords:
             self._keep(page)
 
     def _keep(self, page: Page) -> None:
-        self.found |= {name_of(one.item): one for one in page.records}
+        found = {name_of(one.item): one for one in page.records}
+        # A vault can hold two systems' records. If they use one id for different drugs, no name is safer than either.
+        drugs = (one.item for one in page.records if one.item.resource_type == "Medication")
+        ambiguous = {name_of(one) for one in drugs if one.data != found[name_of(one)].item.data}
+        self.found |= {name: one for name, one in found.items() if name not in ambiguous}
+        self.warnings += [_not_included("Medication")] if ambiguous else []
         self.warnings += page.warnings
 
     async def _search(self, resource_type: str, patient: str | None, parameters: Parameters) -> Page | None:

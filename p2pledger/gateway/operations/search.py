@@ -97,11 +97,13 @@ class SearchPages:
         _require_only(given, ("_type", "_since", "_count", "_elements", "_summary"))
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]
         named = {one for name, value in given if name == "_type" for one in value.split(",")}
-        if not named <= {*self.interface.chart_types, *directory}:
+        # Here a Consent is an advance directive in the chart. A search for Consent finds those on the ledger instead.
+        directives = [name for name in self.interface.types if name == "Consent" and name in named]
+        if not named <= {*self.interface.chart_types, *directory, *directives}:
             raise RequestError(_UNKNOWN_TYPE)
         # A Group is a list of people, and no part of a member's medical record unless the client asks for it.
         chart = [name for name in self.interface.chart_types if name != "Group" or name in named]
-        types, shared = (self._covered(types_of(given, some)) for some in (chart, directory))
+        types, shared = (self._covered(types_of(given, some)) for some in (chart + directives, directory))
         if not types:
             raise RequestError(NO_SCOPE)
         since = tuple(("_lastUpdated", f"ge{value.replace(' ', '+')}") for value in _since(given))
@@ -185,7 +187,7 @@ class SearchPages:
         if cursor.path[-1] == "_history":
             return await self._versions(cursor, part)
         served = self.interface.types.get(resource_type)
-        if served is not None and served.source == "ledger":
+        if served is not None and served.source == "ledger" and cursor.path[-1] != "$everything":
             if cursor.patient is None:
                 raise RequestError(NEEDS_PATIENT)
             search = LocalSearch.of(resource_type, cursor.parameters)

@@ -3,29 +3,54 @@
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 import trio
 
-from p2pledger.fhir.resources import local_id
+from p2pledger.client.times import instant
+from p2pledger.fhir.clinical.codes import CODES, LOINC, SNOMED
+from p2pledger.fhir.clinical.elements import text
+from p2pledger.fhir.dates import DAY_MS
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.operations.includes import IncludedRecords
-from p2pledger.gateway.operations.summary_sections import SECTIONS, Section, references_of
+from p2pledger.gateway.operations.summary_results import UNFINISHED, ResultScan
+from p2pledger.gateway.operations.summary_sections import (
+    NEWEST_MAX,
+    SECTIONS,
+    Search,
+    Section,
+    SummaryChart,
+    SummaryRecord,
+    SummaryRow,
+    product_target,
+)
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.search.paging import WHOLE, Slice
-from p2pledger.gateway.search.references import name_of, target_of
+from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
+from p2pledger.gateway.search.ranking import Ranking
+from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
 
-_ESSENTIAL = tuple(one for one in SECTIONS if one.count_max is None)
-"""These sections are fetched together in one access, so that a failure in a longer section cannot lose them."""
+_ESSENTIAL = (
+    "Condition", "AllergyIntolerance", "MedicationStatement", "MedicationRequest", "Immunization", "DeviceUseStatement",
+    "Device", "Flag", "Consent",
+)  # fmt: skip
+"""These types are fetched together in one access, so that a failure in a longer search cannot lose them."""
+_DIRECTIVE_TYPES = ",".join(
+    f"{system}|{code}"
+    for system, table in ((LOINC, "directiveLoinc"), (SNOMED, "directiveSnomed"))
+    for code in sorted(CODES[table])
+)
+_RECENT_MS = 30 * DAY_MS
 _SPARE_S = 1.0
 """The time that is reserved for writing the summary, however slow a source is."""
 _FAILED = "Some records for this section could not be retrieved."
 _NO_SCOPE = "Your access token does not allow all record types of this section."
+_SAME_ID = "Some records could not be listed, because others have the same id."
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +58,7 @@ class SectionContent:
     """The records and warnings that were found for one section."""
 
     section: Section
-    names: Sequence[str]
-    """The `Type/id` of its records."""
+    rows: Sequence[SummaryRow]
     warnings: Sequence[str]
 
 
@@ -45,11 +69,15 @@ class ReleasedSummary:
     released: Released
     patient: str
     sections: Sequence[SectionContent]
-    referenced: Sequence[str]
-    """The `Type/id` of the medications and devices that the sections' records refer to."""
     author: Mapping[str, object]
     """A Reference to the gateway's organisation."""
     now_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Found:
+    records: Sequence[GrantedRecord] = ()
+    warnings: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,68 +93,93 @@ class SummaryRecords:
 
     async def collect(self, author: Mapping[str, object]) -> ReleasedSummary:
         """Search for the records and release them. Raise RequestError as a search does."""
-        types = ["Patient", *(kind for section in _ESSENTIAL for kind in self._allowed(section))]
-        essential = await self.records.search(self.query, types, self.patient, (), WHOLE)
-        referenced = await self._referenced(
-            [one for section in _ESSENTIAL for one in section.select(essential.records)]
-        )
-        found = dict.fromkeys(SECTIONS, essential)
-        for section in (one for one in SECTIONS if one not in _ESSENTIAL):
-            found[section] = await self._optional(section)
-        listed = {section: section.select(page.records) for section, page in found.items()}
-        shown = (*self._patient_in(essential), *(one for some in listed.values() for one in some), *referenced)
+        essential = await self._search(["Patient", *filter(self._is_allowed, _ESSENTIAL)], (), WHOLE)
+        products = await self._products(essential.records)
+        found: dict[Search, _Found] = {
+            "essential": _Found(essential.records, essential.warnings),
+            "orders": await self._optional("ServiceRequest", [("status", "active")], PAGE_MAX),
+            "results": await self._results(),
+            "directives": await self._optional("DocumentReference", [("type", _DIRECTIVE_TYPES)], NEWEST_MAX),
+            "procedures": await self._optional("Procedure", [("_sort", "-date")], NEWEST_MAX),
+        }
+        granted = {name_of(one.item): one for some in found.values() for one in some.records}
+        chart = self._chart([*granted.values()], products, str(author["display"]))
+        sections = [SectionContent(one, one.rows(chart), self._warnings(one, found, granted)) for one in SECTIONS]
+        rows = [row for one in sections for row in one.rows]
+        targets = (product_target(row.record.resource, self.base) for row in rows)
+        shown = [*self._patient_in(essential), *(granted[row.record.name] for row in rows)]
+        shown += (products[name] for name in map("/".join, filter(None, targets)) if name in products)
         page = gate.select_granted(self.query, [*{name_of(one.item): one for one in shown}.values()])
-        return ReleasedSummary(
-            await gate.release(self.query, LogEntry("operation"), page),
-            self.patient,
-            [self._content(section, found[section], records) for section, records in listed.items()],
-            [name_of(one.item) for one in referenced],
-            author,
-            self.query.now_ms,
-        )
+        released = await gate.release(self.query, LogEntry("operation"), page)
+        return ReleasedSummary(released, self.patient, sections, author, self.query.now_ms)
+
+    def _chart(
+        self, records: Sequence[GrantedRecord], products: Mapping[str, GrantedRecord], ours: str
+    ) -> SummaryChart:
+        ranking = Ranking()
+        described = [
+            SummaryRecord(name_of(one.item), one.item.resource, _hospital_of(one) or ours)
+            for one in ranking.merged(records, lambda one: ranking.rank(one.item.resource))
+        ]
+        resources = {name: one.item.resource for name, one in products.items()}
+        return SummaryChart(described, self.query.now_ms, resources, self.base)
 
     def _patient_in(self, page: Page) -> list[GrantedRecord]:
         """Return the Patient that was asked for. A chart may also have that of a merged duplicate or another vault."""
         patients = [one for one in page.records if one.item.resource_type == "Patient"]
         return sorted(patients, key=lambda one: one.item.resource.get("id") != self.patient)[:1]
 
-    def _allowed(self, section: Section) -> list[str]:
-        return [one for one in section.types if self.query.caller.scopes.cover(one, "s")]
+    def _is_allowed(self, resource_type: str) -> bool:
+        return self.query.caller.scopes.cover(resource_type, "s")
 
-    def _content(self, section: Section, page: Page, records: Sequence[GrantedRecord]) -> SectionContent:
-        warnings = list(page.warnings)
-        if len(self._allowed(section)) < len(section.types):
+    def _warnings(
+        self, section: Section, found: Mapping[Search, _Found], granted: Mapping[str, GrantedRecord]
+    ) -> list[str]:
+        warnings = [warning for search in section.searches for warning in found[search].warnings]
+        if not all(map(self._is_allowed, section.types)):
             warnings.append(_NO_SCOPE)
-        if section.count_max is not None and page.total > section.count_max:
-            warnings.append(f"Only the newest {section.count_max} records were considered.")
-        return SectionContent(section, [name_of(one.item) for one in records], warnings)
+        items = (one.item for search in section.searches for one in found[search].records)
+        if any(one.resource_type in section.types and one.data != granted[name_of(one)].item.data for one in items):
+            warnings.append(_SAME_ID)
+        return list(dict.fromkeys(warnings))
 
-    async def _optional(self, section: Section) -> Page:
-        """Search for a section that the summary can do without. A failure becomes a warning."""
-        nothing, types = gate.select_granted(self.query, ()), self._allowed(section)
-        if not types:
-            return nothing
+    async def _search(self, types: Sequence[str], filters: Parameters, part: Slice) -> Page:
+        return await self.records.search(self.query, types, self.patient, filters, part)
+
+    async def _optional(self, resource_type: str, filters: Parameters, count_max: int) -> _Found:
+        """Search for records that the summary can do without. A failure becomes a warning."""
+        if not self._is_allowed(resource_type):
+            return _Found()
+        with _in_spare_time():
+            try:
+                page = await self._search([resource_type], filters, Slice(0, count_max))
+            except RequestError as failure:
+                return _Found((), [] if failure.fault.status == 404 else [_FAILED])  # 404: the server has no such type.
+            cut = [f"Only {count_max} records were considered."] if page.total > count_max else []
+            return _Found(page.records, [*page.warnings, *cut])
+        return _Found((), [_FAILED])
+
+    async def _results(self) -> _Found:
+        if not self._is_allowed("Observation"):
+            return _Found()
+        scan = ResultScan(partial(self._search, ["Observation"]), instant(self.query.now_ms - _RECENT_MS)[:10])
         with _in_spare_time(), suppress(RequestError):
-            return await self.records.search(
-                self.query, types, self.patient, section.filters, Slice(0, section.count_max)
-            )
-        return nothing.with_warnings([_FAILED])
+            await scan.run()
+            return _Found([*scan.found.values()], [*scan.warnings, *([] if scan.is_complete else [UNFINISHED])])
+        return _Found([*scan.found.values()], [*scan.warnings, _FAILED])
 
-    async def _referenced(self, records: Sequence[GrantedRecord]) -> list[GrantedRecord]:
+    async def _products(self, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:
         """Fetch the medications and devices that these records refer to, as far as that succeeds."""
-        targets, included = (
-            list[tuple[str, str]](),
-            IncludedRecords(self.interface, self.records, self.query, self.base),
-        )
-        for item in (one.item for one in records):
-            kind = "Device" if item.resource_type == "DeviceUseStatement" else "Medication"
-            for address in references_of(item.resource):
-                if address.startswith("urn:uuid:") or target_of(address, self.base) is not None:
-                    targets.append((kind, local_id(address)))
+        included = IncludedRecords(self.interface, self.records, self.query, self.base)
+        targets = [target for one in records if (target := product_target(one.item.resource, self.base))]
         for kind in ("Device", "Medication"):
             with _in_spare_time(), suppress(RequestError):
                 await included.add_by_id(records, [one for one in targets if one[0] == kind], self.patient)
-        return [*included.found.values()]
+        return included.found
+
+
+def _hospital_of(record: GrantedRecord) -> str:
+    return "" if record.provenance is None else text(record.provenance.resource, "agent.who.display")
 
 
 def _in_spare_time() -> trio.CancelScope:

@@ -61,6 +61,7 @@ _NO_DISCOVERY = Fault(
 )
 _NO_FILES = Fault(404, "not-supported", "The other organisation's gateway is too old to send files.")
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
+_NO_DIRECTIVES = "Advance directives are not included, because the other organisation's gateway is too old."
 _DENIALS_MAX = 100_000
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
 """The grant for a chart that the other member has searched, even if it has found nothing."""
@@ -183,6 +184,17 @@ class RemoteGatewayReader:
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
     ) -> Page:
         """Search one patient's records. An unknown patient is refused like one who has not consented."""
+        others = [one for one in resource_types if one != "Consent"]
+        try:
+            return await self._search_types(query, resource_types, patient, parameters, part)
+        except RequestError as failure:
+            if failure.fault is not NOT_SUPPORTED or len(others) in (0, len(resource_types)):
+                raise
+        return (await self._search_types(query, others, patient, parameters, part)).with_warnings([_NO_DIRECTIVES])
+
+    async def _search_types(
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
+    ) -> Page:
         if query.caller.is_patient:  # Patients ask that organisation themselves.
             raise RequestError(DENIED)
         member = await self.directory.member(query.caller)

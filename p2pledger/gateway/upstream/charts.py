@@ -9,6 +9,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from p2pledger.fhir.clinical.alerts import is_directive
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.r4 import OVERLAY
@@ -57,7 +58,9 @@ async def patient_records(
             raise RequestError(WRONG_PATIENT)
     if any(item.resource_type not in resource_types for item in found.items):
         raise RequestError(WRONG_PATIENT)
-    return [one for one in await in_charts(upstream, found.items) if one.patient == patient], found.warnings
+    # A Consent about privacy would tell the reader what is hidden.
+    items = [item for item in found.items if item.resource_type != "Consent" or is_directive(item.resource)]
+    return [one for one in await in_charts(upstream, items) if one.patient == patient], found.warnings
 
 
 async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> list[ChartRecord]:

@@ -63,9 +63,10 @@ from p2pledger.vault.custodian_wire import (
     ListAllowed,
     ListCosigned,
     PageReply,
+    SummaryPageReply,
 )
 from p2pledger.vault.discovery_wire import EmergencyNote, ReadEmergencyNote
-from p2pledger.vault.summary_wire import CosignersReply, FindCosigners, ListPage, Windows
+from p2pledger.vault.summary_wire import CosignersReply, FindCosigners, ListPage, ListSummaryPage, Windows
 from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
 from p2pledger.wallet.keyring import PersonKeys
 
@@ -131,8 +132,8 @@ class RecordRequests:
         patient = await self.employer.patient(form.patient)
         confirmation = self.confirmation_for(person, form, patient.did)
         signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation)
-        # A vault of release 0.2.0 hangs up when it is asked for a page, so its whole list needs a new session.
-        for list_records in (_RequestInProgress.page, _RequestInProgress.page_of_whole_list):
+        # An older vault may hang up when it is asked for what it does not know, so each try needs a new session.
+        for list_records in _LISTINGS:
             async with self.connect_to_vault(patient.organisation) as vault:
                 in_progress = _RequestInProgress(self, signer, vault, await signer.hello(vault), form, patient)
                 if (page := await list_records(in_progress)) is not None:
@@ -199,6 +200,19 @@ class _RequestInProgress:
     def employer(self) -> Employer:
         return self.requests.employer
 
+    async def summary_page(self) -> PageReply | None:
+        """List the wanted records with their origins. Return None if the vault is too old for that."""
+        organisation = Bytes16(self.employer.wallet().organisation)
+        request = ListSummaryPage(organisation, self.patient.did, self.form.purpose, self.form.windows)
+        colleague = None if self.confirmation is None else self.confirmation.signer
+        try:
+            asked = request if colleague is None else ListCosigned(colleague, request)
+            return await self.vault.ask(asked, SummaryPageReply, self.reader)
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            return None
+
     async def page(self) -> PageReply | None:
         """List the wanted records. Return None if the vault is too old to list pages."""
         organisation = Bytes16(self.employer.wallet().organisation)
@@ -222,7 +236,7 @@ class _RequestInProgress:
 
     async def run(self, page: PageReply) -> None:
         """Request the page's records, and forward those that the chain allows."""
-        await self.browser.send("listed", page.windows)
+        await self.browser.send("listed", page.windows, page.origins if isinstance(page, SummaryPageReply) else None)
         tickets = []
         if not page.parts and self.form.only is None:
             tickets.append(await self._request_access(self._placeholder()))
@@ -324,6 +338,10 @@ class _RequestInProgress:
                     raise
             await trio.sleep(pause_s)
         return await self.vault.ask(request, kind, self.reader)
+
+
+_LISTINGS = (_RequestInProgress.summary_page, _RequestInProgress.page, _RequestInProgress.page_of_whole_list)
+"""The ways to list records, from that of today's vaults to that of release 0.2.0."""
 
 
 def _limited_to(refs: Collection[RecordRef] | None, parts: Sequence[AllowedPart]) -> Sequence[AllowedPart]:

@@ -79,6 +79,7 @@ class ChartBuilder:
 
     def any_type(self, chart: Chart) -> None:
         kinds = [one for one in PATIENT_ELEMENTS if one != "Provenance" or not self._settings.in_vault(chart.site)]
+        kinds.remove("Consent")  # Only summaries show an advance directive, and `fault_cases.py` has those.
         self._add(self.new(self._random.choice(kinds), chart, self._label(0.5)))
 
     def visit(self, chart: Chart) -> None:

@@ -116,6 +116,8 @@ def _date(found: Resource, record: Record) -> None:
 def _describe(found: Resource, record: Record) -> None:
     if record.type == "DocumentReference":
         found["status"] = "current"
+    if record.type == "Consent":
+        found |= {"status": "active", "scope": {"coding": [{"code": "adr"}]}}
     if record.code:
         found |= {"status": "final", "code": {"coding": [{"system": LOINC, "code": record.code}]}}
     if record.category:

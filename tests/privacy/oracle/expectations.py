@@ -11,7 +11,7 @@ from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Record
 from tests.privacy.oracle.resource_types import AT_TYPES, OWN_CLASS_TYPES
 
 _IN_SUMMARY = ("Patient", "Condition", "AllergyIntolerance", "MedicationRequest", "MedicationStatement", "Immunization")
-_IN_SUMMARY += ("DeviceUseStatement", "Procedure")
+_IN_SUMMARY += ("DeviceUseStatement", "Procedure", "Device", "Flag", "Consent")
 
 
 class Need(IntEnum):
@@ -110,16 +110,17 @@ class Oracle(Access):
                     found = self.matches(caller, queries.Search("Patient", patient))
                 else:
                     found = self._in_charts(caller, patient)
-                found = {x: need for x, need in found.items() if (x.type in types if types else x.type != "Group")}
+                left_out = ("Group", "Consent")
+                found = {x: n for x, n in found.items() if (x.type in types if types else x.type not in left_out)}
                 return _at_most(found, DUE if self.scopes(caller, "Patient", "r") else OPTIONAL)
             case queries.Summary(patient):
-                found = self.matches(caller, queries.Everything(patient)).items()
+                found = self.matches(caller, queries.Everything(patient, (*_IN_SUMMARY, "Observation"))).items()
                 return {
                     one: DUE
                     if need is DUE and self.is_in_scope(caller, one, "s") and _is_hers(one, patient)
                     else OPTIONAL
                     for one, need in found
-                    if one.type in _IN_SUMMARY or one.category == "laboratory"
+                    if one.type in _IN_SUMMARY or one.category is not None
                 }
             case queries.Read(name, version):
                 versions = [one for one in self.state.records if one.name == name and version in (None, one.version)]

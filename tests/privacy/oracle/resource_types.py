@@ -18,6 +18,7 @@ Communication subject sent
 CommunicationRequest subject authoredOn
 Composition subject date
 Condition subject recordedDate
+Consent patient dateTime
 Coverage beneficiary period.start
 CoverageEligibilityRequest patient created
 CoverageEligibilityResponse patient created

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from p2pledger.gateway.api.responses.ips import COMPOSITION_PROFILE
-from tests.unit.gateway.place import Place, ids
+from p2pledger.gateway.r4 import SHARED_TYPES
+from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_merged_chart import cut_off
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import lakeside, person
@@ -15,6 +16,7 @@ from tests.unit.gateway.vaults import vault_place
 
 pytestmark = pytest.mark.slow
 PROBLEMS, ALLERGIES, MEDICATION = "11450-4", "48765-2", "10160-0"
+DIRECTIVES, RESULTS = "42348-3", "30954-2"
 
 
 def condition(name: str, status: str = "active", **more: Any) -> dict[str, Any]:
@@ -84,3 +86,46 @@ async def test_a_summary_from_a_vault_resolves_the_references_of_the_ingested_bu
         assert "Warfarin" in found[MEDICATION]["text"]["div"] and '"reference": "urn:' not in json.dumps(document)
         narrow = sections((await place.ask("GET", "Patient/ann/$summary", scope="user/Patient.rs")).json())
         assert listed(narrow[PROBLEMS]) == [] and "token does not allow" in narrow[PROBLEMS]["text"]["div"]
+
+
+def consent(name: str, scope: str, **more: Any) -> dict[str, Any]:
+    coded = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/consentscope", "code": scope}]}
+    about = {"patient": {"reference": "Patient/17"}}
+    return {"resourceType": "Consent", "id": name, "status": "active", "scope": coded, **about, **more}
+
+
+async def test_an_advance_directive_reaches_another_hospital_and_a_privacy_consent_does_not(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with lakeside(place) as lake:
+        place.patient("17", condition("asthma"))
+        lake.patient("ann")
+        restricted = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}]}
+        for one in consent("dnr", "adr"), consent("secret", "patient-privacy"), consent("kept", "adr", meta=restricted):
+            place.behind.put(one)
+        place.behind.put(person("17", "756.1"))
+        lake.behind.put(person("ann", "756.1"))
+        place.consent("17", to=lake.home)
+        lake.consent("ann")
+        assert listed(sections((await lake.get("Patient/ann/$summary")).json())[DIRECTIVES]) == ["Consent/at-city.dnr"]
+        everything = await lake.get("Patient/ann/$everything?_type=Consent")
+        assert (ids(everything)[0], everything.json()["total"]) == ("at-city.dnr", 1)
+
+        monkeypatch.setattr("p2pledger.gateway.operations.member_requests.SHARED_TYPES", SHARED_TYPES - {"Consent"})
+        found = sections((await lake.get("Patient/ann/$summary")).json())
+        assert listed(found[PROBLEMS]) == ["Condition/at-city.asthma"]
+        assert "Advance directives are not included" in found[DIRECTIVES]["text"]["div"]
+
+
+async def test_frequent_tests_do_not_push_an_older_one_out(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("p2pledger.gateway.operations.summary_results.PAGE_MAX", 4)
+    gases = [
+        observation(f"gas{at}", "2744-1", effectiveDateTime=f"2024-02-{at + 1:02}", valueInteger=7) for at in range(28)
+    ]
+    place.patient("ann", observation("inr", "6301-6", effectiveDateTime="2024-01-01", valueInteger=8), *gases)
+    place.consent("ann")
+    results = sections((await place.get("Patient/ann/$summary")).json())[RESULTS]
+    assert listed(results) == ["Observation/gas27", "Observation/inr"]
+    assert "may be missing" not in results["text"]["div"]
+    monkeypatch.setattr("p2pledger.gateway.operations.summary_results._EXCLUDED_MAX", 0)
+    assert "may be missing" in sections((await place.get("Patient/ann/$summary")).json())[RESULTS]["text"]["div"]

@@ -3,7 +3,7 @@
   import { MediaQuery } from 'svelte/reactivity'
   import { locale } from '../language'
   import { words } from '../words'
-  import { type Series, linesOf } from './measurements'
+  import { type Series, linesOf } from './series'
 
   const { series, size }: { series: Series; size: 'spark' | 'full' } = $props()
   const SPARK_POINTS = 12

@@ -7,22 +7,26 @@
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
-  import { type Entry, idOf } from './entries'
+  import { type Entry } from './entries'
   import Entries from './Entries.svelte'
   import { listOf, outlineOf } from './fhir'
   import Letter from './Letter.svelte'
-  import { seriesOf } from './measurements'
+  import { RecordIndex } from './references'
+  import { seriesOf } from './series'
   import When from './When.svelte'
+  import { clinicalWords } from './words'
 
   interface Props { entry: Entry; whose: string; onclose: () => void; actions?: Snippet<[Entry]>; trouble: Snippet<[unknown]> }
 
   const { entry, whose, onclose, actions, trouble }: Props = $props()
-  const told = words.chart
+  const told = clinicalWords
   const id = $props.id()
   const summary = getSummary()
   const series = $derived(entry.measurement && seriesOf(summary.chart.of(entry.section)).find((some) => some.some((one) => one.record === entry.record)))
-  const memberIds = $derived(listOf(entry.resource?.result ?? entry.resource?.hasMember).map((one) => idOf(String(one?.reference))))
-  const members = $derived(summary.chart.entries.filter((one) => one.measurement && one.source === entry.source && memberIds.includes(one.resource.id)))
+  const resource = $derived(entry.resource)
+  const named = $derived(listOf(resource?.resourceType === 'DiagnosticReport' ? resource.result : resource?.resourceType === 'Observation' ? resource.hasMember : null))
+  const index = $derived(new RecordIndex(named.length ? summary.chart.entries.filter((one) => one.measurement && one.source === entry.source) : []))
+  const members = $derived([...new Set(named.flatMap((one) => index.find('Observation', one, entry) ?? []))])
   let dialog: HTMLDialogElement
 
   $effect(() => dialog.showModal())
@@ -36,10 +40,7 @@
   <h2 {id}>{entry.title}</h2>
   <p><When {entry} /><Badges badges={entry.badges} /></p>
   <p class="detail">{entry.detail}</p>
-  {#if entry.measurement}
-    {#if entry.measurement.range}<p class="soft">{told.columns.range}: {entry.measurement.range}</p>{/if}
-    {#each listOf(entry.resource.note) as note, at (at)}<p>{note?.text}</p>{/each}
-  {/if}
+  {#if entry.measurement?.range}<p class="soft">{told.columns.range}: {entry.measurement.range}</p>{/if}
 
   {#each attachmentsOf(entry) as attachment (attachment)}
     {#if attachment.title}<h3>{attachment.title}</h3>{/if}
@@ -56,10 +57,10 @@
     <Entries entries={series} label={entry.title} detail={told.columns.value} step={10} />
   {/if}
   <Entries entries={members} label={told.sections.results} detail={told.columns.value} />
-  {#if members.length < memberIds.length}<p class="note warning">{told.someResults(members.length, memberIds.length)}</p>{/if}
+  {#if members.length < named.length}<p class="note warning">{told.someResults(members.length, named.length)}</p>{/if}
 
   {#if entry.resource}
-    <details>
+    <details open={entry.section !== 'letters' && entry.badges.some((one) => [told.more, told.modified, told.unreadable].includes(one.text))}>
       <summary>{told.fields}</summary>
       <pre class="small" lang="en">{outlineOf(entry.resource)}</pre>
     </details>

@@ -5,9 +5,9 @@
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
-  import { isDangerous } from './entries'
   import EntryName from './EntryName.svelte'
-  import { type Series, previousOf, trendOf } from './measurements'
+  import LatestValues from './LatestValues.svelte'
+  import { type Series, latestOf, previousOf, trendOf } from './series'
   import When from './When.svelte'
 
   const { all }: { all: Series[] } = $props()
@@ -16,7 +16,7 @@
   const ROWS = 12
   const summary = getSummary()
   let showsAll = $state(false)
-  const visible = $derived(all.filter((series, at) => showsAll || summary.isPrinting || at < ROWS || series[0]!.badges.some((one) => one.tone)))
+  const visible = $derived(all.filter((series, at) => showsAll || summary.isPrinting || at < ROWS || latestOf(series).values.some((value) => value.badges.some((one) => one.tone))))
 </script>
 
 <Table label={told.sections.results} columns={[told.columns.name, told.columns.value, told.columns.range, told.columns.trend, told.columns.date]}>
@@ -26,13 +26,13 @@
     {@const previous = previousOf(series)}
     <tr>
       <th scope="row"><EntryName {entry} /></th>
-      <td><strong class:late={isDangerous(entry)}>{entry.detail}</strong><Badges badges={entry.badges} /></td>
+      <td><LatestValues {series} /></td>
       <td><span class="range soft">{entry.measurement.range}</span></td>
       <td>
         {#if previous}
           <Curve {series} size="spark" />
           {#if trend}<span aria-hidden="true">{ARROWS[trend]}</span>{/if}
-          <span class="soft">{told.trends[trend ?? 'other'](previous.detail)}</span>
+          <span class="soft">{told.trends[trend ?? 'other'](previous.measurement.value || told.noValue)}</span>
           <Badges badges={previous.badges.filter((one) => one.tone === 'danger')} />
         {/if}
       </td>
@@ -43,7 +43,7 @@
 {#if visible.length < all.length}<p><button class="quiet" onclick={() => (showsAll = true)}>{told.showMore(all.length - visible.length)}</button></p>{/if}
 
 <style>
-  strong, .range { white-space: pre-line; }
+  .range { white-space: pre-line; }
   @media (width > 40rem) {
     th { width: 24%; }
   }

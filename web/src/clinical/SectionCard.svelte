@@ -1,19 +1,25 @@
 <!-- One section of the summary: its current entries, the ended ones folded away, and why anything may be missing. -->
 <script lang="ts">
-  import { shown, words } from '../words'
-  import Badges from './Badges.svelte'
+  import { shown } from '../words'
+  import { alertsOf } from './alerts'
+  import { allergiesOf } from './allergies'
+  import { completenessOf } from './completeness'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
-  import { isDangerous } from './entries'
+  import { dangerousFirst, isDangerous } from './entries'
   import Entries from './Entries.svelte'
   import EntryName from './EntryName.svelte'
-  import { seriesOf } from './measurements'
+  import LatestValues from './LatestValues.svelte'
+  import { medicinesOf } from './medicines'
+  import Medicines from './Medicines.svelte'
   import Results from './Results.svelte'
   import { SELECTORS, type Section } from './sections'
+  import { seriesOf } from './series'
   import When from './When.svelte'
+  import { clinicalWords } from './words'
 
   const { section }: { section: Section } = $props()
-  const told = words.chart
+  const told = clinicalWords
   const id = $props.id()
   const summary = getSummary()
   const DETAILS: Partial<Record<Section, string>> = { allergies: told.columns.reaction, medicines: told.columns.dose, doses: told.columns.dose }
@@ -21,14 +27,17 @@
 
   const label = $derived(told.sections[section])
   const isEssential = $derived(SELECTORS[section].isEssential && section !== 'drugs')
-  const entries = $derived(summary.chart.of(section))
-  const status = $derived(summary.chart.status(section))
+  const alerts = $derived(section === 'alerts' ? alertsOf(summary.chart.entries) : null)
+  const entries = $derived(alerts ? [...alerts.current, ...alerts.ended] : section === 'allergies' ? allergiesOf(summary.chart.of(section)) : summary.chart.of(section))
+  const status = $derived(completenessOf(summary.chart, section))
   const all = $derived(section === 'results' || section === 'vitals' ? seriesOf(entries) : [])
-  const listed = $derived(entries.filter((one) => one.isCurrent && !(all.length && one.measurement)).sort((a, b) => +isDangerous(b) - +isDangerous(a)))
-  const ended = $derived(entries.filter((one) => !one.isCurrent))
+  const medicines = $derived(section === 'medicines' ? medicinesOf(entries) : null)
+  const listed = $derived(medicines ? [] : (alerts?.current ?? entries.filter((one) => one.isCurrent && !(all.length && one.measurement)).sort(dangerousFirst)))
+  const ended = $derived((alerts ?? medicines)?.ended ?? entries.filter((one) => !one.isCurrent))
+  const isUrgent = $derived(alerts ? alerts.warnings.length > 0 : section === 'allergies' && listed.some(isDangerous))
 </script>
 
-<section class="card" class:urgent={section === 'allergies' && listed.some(isDangerous)} aria-labelledby={id} aria-busy={status.isLoading}>
+<section class="card" class:urgent={isUrgent} aria-labelledby={id} aria-busy={status.isLoading}>
   <h2 {id}>{label}</h2>
   {#if status.failed.length}<p class="note warning small">{told.missing(shown.list(status.failed))}</p>{/if}
   {#if !entries.length}
@@ -38,6 +47,8 @@
   {:else if ended.length === entries.length}
     <p class="empty">{told.noneCurrent}</p>
   {/if}
+  {#if entries.length && status.emptiness === 'noneVisible'}<p class="soft small">{told.mayBeIncomplete}</p>{/if}
+  {#if entries.length && status.mayLackTests}<p class="note warning small">{told.mayLackTests}</p>{/if}
 
   {#if all.length && section === 'results'}
     <Results {all} />
@@ -47,15 +58,16 @@
         {@const entry = series[0]!}
         <li>
           <EntryName {entry} />
-          <p><span class="value" class:late={isDangerous(entry)}>{entry.detail}</span><Badges badges={entry.badges} /></p>
+          <LatestValues {series} />
           <p class="small"><When {entry} /></p>
           <Curve {series} size="full" />
         </li>
       {/each}
     </ul>
   {/if}
+  {#if medicines?.rows.length}<Medicines rows={medicines.rows} />{/if}
   <Entries entries={listed} {label} detail={DETAILS[section]} step={isEssential ? Infinity : ROWS} />
-  {#if section === 'medicines' && new Set(listed.map((one) => one.source.name)).size > 1}<p class="note info small">{told.severalLists}</p>{/if}
+  {#if medicines?.rows.length && summary.chart.hospitals.length > 1}<p class="note info small">{told.severalLists}</p>{/if}
 
   {#if ended.length}
     <details>
@@ -68,7 +80,7 @@
   {:else if status.hasMore}
     <p class={['more row small', isEssential ? 'note warning' : 'soft']}>
       {#if entries.length}{told.newest(entries.length)}{/if}
-      <button class="quiet" onclick={() => summary.chart.loadOlder([section])}>{entries.length ? told.older : told.load}</button>
+      <button class="quiet" onclick={() => summary.chart.loadOlder(status.unfinished)}>{entries.length ? told.older : told.load}</button>
     </p>
   {/if}
 </section>
@@ -77,7 +89,6 @@
   .urgent { border-color: var(--alarm); box-shadow: inset 0 0 0 1px var(--alarm); }
   .urgent h2 { color: var(--alarm); }
   .grid { grid-template-columns: repeat(auto-fit, minmax(min(14rem, 100%), 1fr)); gap: 1rem 1.75rem; margin-top: 0.5rem; }
-  li { min-width: 0; padding-top: 0.5rem; border-top: 1px solid var(--line); }
-  .value { font-size: 1.3rem; font-weight: 650; white-space: pre-line; }
+  li { --value: 1.3rem; min-width: 0; padding-top: 0.5rem; border-top: 1px solid var(--line); }
   .more, .note { margin-top: 0.6rem; }
 </style>

@@ -3,19 +3,20 @@
   import { type Snippet } from 'svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
+  import BannerWarnings from './BannerWarnings.svelte'
   import { type Chart } from './chart.svelte'
   import ChartBar from './ChartBar.svelte'
   import { setSummary } from './context'
-  import { type Entry, isDangerous } from './entries'
+  import CriticalValues from './CriticalValues.svelte'
+  import { type Entry } from './entries'
   import EntryDialog from './EntryDialog.svelte'
-  import EntryName from './EntryName.svelte'
   import { type Json, dateText, identityOf, joinTexts } from './fhir'
-  import { seriesOf } from './measurements'
   import { Printing } from './printing.svelte'
   import SectionCard from './SectionCard.svelte'
-  import { SECTIONS, type Section } from './sections'
+  import { SECTIONS, SELECTORS, type Section } from './sections'
   import { sourceWords } from './source-words'
   import Timeline from './Timeline.svelte'
+  import { clinicalWords } from './words'
 
   interface Props {
     chart: Chart
@@ -31,12 +32,11 @@
   }
 
   const { chart, known = {}, actions, explain, notes, printedBy }: Props = $props()
-  const told = words.chart
+  const told = clinicalWords
   const ROWS: Record<'summary' | 'more', Section[][]> = {
-    summary: [['allergies', 'medicines'], ['problems', 'letters'], ['results'], ['vitals']],
+    summary: [['allergies', 'alerts'], ['medicines'], ['problems', 'letters'], ['results'], ['vitals']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
-  const ALLERGIES_NAMED = 3
   let view = $state<keyof typeof told.views>('summary')
   let opened = $state.raw<Entry>()
 
@@ -44,17 +44,15 @@
 
   setSummary({ get chart() { return chart }, get isPrinting() { return printing.isActive }, open: (entry) => (opened = entry) })
 
-  const identities = $derived(chart.of('patient').filter((one) => one.resource).map((one) => ({ ...identityOf(one.resource), hospital: one.source.name })))
+  const identities = $derived(chart.of('patient').flatMap(({ resource, source }) => (resource?.resourceType === 'Patient' ? { ...identityOf(resource), hospital: source.name } : [])))
   const who = $derived(identities[0] ?? identityOf(known.patient ?? {}))
   const name = $derived(who.name || (chart.status('patient').isLoading ? told.empty.loading : told.nameless))
   const born = $derived(who.birthDate && told.born(dateText(who.birthDate)))
   const numbers = $derived(identities.map((one) => one.number && (chart.hospitals.length > 1 ? `${one.number} (${one.hospital})` : one.number)))
   const number = $derived(known.number || joinTexts(numbers) || known.id)
   const birthDates = $derived([...new Set(identities.map((one) => one.birthDate).filter(Boolean))])
-  const allergies = $derived(chart.of('allergies').filter((one) => one.isCurrent && !one.isNegation).sort((a, b) => +isDangerous(b) - +isDangerous(a)))
-  const allergens = $derived([...new Set(allergies.map((one) => one.title))])
-  const critical = $derived([chart.of('results'), chart.of('vitals')].flatMap((entries) => seriesOf(entries).map((series) => series[0]!)).filter(isDangerous))
-  const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && chart.status(one).isUncovered))
+  const deathDates = $derived(joinTexts(identities.map((one) => one.deathDate && dateText(one.deathDate))))
+  const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && !SELECTORS[one].priority && chart.status(one).isUncovered))
   const stale = $derived(new Map(chart.feeds.filter((one) => one.staleTrouble).map((one) => [one.source.name, one.staleTrouble])))
   const explained = $derived([...chart.failures.keys(), ...chart.unreached, ...chart.feeds.filter((one) => one.unopened('some').length).map((one) => one.source.name)])
   const patchy = $derived(chart.incomplete.filter((one) => !explained.includes(one)))
@@ -68,22 +66,14 @@
 {/snippet}
 
 <section class="banner" aria-label={told.patient}>
-  <p class="name">{name} {#if identities.some((one) => one.isDeceased)}<span class="badge warning">{told.deceased}</span>{/if}</p>
+  <p class="name">{name} {#if identities.some((one) => one.isDeceased)}<span class="badge warning">{deathDates ? told.deceasedOn(deathDates) : told.deceased}</span>{/if}</p>
   <p class="about">{joinTexts([born, who.gender, number && told.number(number)], ' · ')}</p>
-  {#if allergens.length}
-    <p class="allergens badge {allergies.some(isDangerous) ? 'danger' : 'warning'}">
-      {told.sections.allergies} ({allergens.length}): {allergens.slice(0, ALLERGIES_NAMED).join(', ')}{allergens.length > ALLERGIES_NAMED ? ', …' : ''}
-    </p>
-  {/if}
+  <BannerWarnings />
 </section>
 
 <ChartBar {chart} {printedBy} />
 {#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
-{#if critical.length}
-  <div class="note alarm">
-    {#each critical as entry (entry.record)}<p>{told.critical} <EntryName {entry} /> <strong>{entry.detail}</strong> · {dateText(entry.date)}</p>{/each}
-  </div>
-{/if}
+<CriticalValues />
 {#each chart.failures as [hospital, error] (hospital)}{@render trouble(error, hospital)}{/each}
 {#if chart.failures.size}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
 {#each stale as [hospital, error] (hospital)}
@@ -100,6 +90,7 @@
   </p>
 {/if}
 {#if silent.length && !chart.isLoading && !uncovered.length}<p class="note warning">{told.nothingFrom(shown.list(silent))}</p>{/if}
+<p class="soft small unreviewed">{told.unreviewed}</p>
 
 <div class="actions">
   {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
@@ -120,7 +111,7 @@
   .banner { position: sticky; top: 0; z-index: 2; display: flex; flex-wrap: wrap; align-items: baseline; gap: 0.1rem 1.25rem; margin-top: 1rem; padding: 0.6rem clamp(0.8rem, 2vw, 1.25rem); background: var(--card); border: 1px solid var(--edge); border-radius: var(--radius); box-shadow: 0 2px 8px rgb(0 0 0 / 10%); }
   .banner p { min-width: 0; }
   .name { font-size: 1.35rem; font-weight: 700; line-height: 1.2; }
-  .allergens { overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
+  .unreviewed { margin-top: 1rem; }
   .about { flex-grow: 1; }
   .grid { --column: 27rem; }
   .actions { margin-top: 1rem; gap: 0.4rem; }
@@ -133,7 +124,6 @@
   }
   @media print {
     .banner { box-shadow: none; }
-    .allergens { white-space: normal; }
     .grid { display: block; }
     /* A curve is not drawn again for the page, and must not lose its newest values at the edge. */
     .grid :global([role='img'] :is(div, canvas)) { width: 100% !important; height: 100% !important; object-fit: contain; }

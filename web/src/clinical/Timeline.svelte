@@ -5,12 +5,12 @@
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import EntryName from './EntryName.svelte'
-  import { SECTIONS } from './sections'
+  import { SECTIONS, SELECTORS } from './sections'
   import When from './When.svelte'
 
   const told = words.chart
   const summary = getSummary()
-  const CLINICAL = SECTIONS.filter((one) => !['patient', 'drugs', 'billing'].includes(one))
+  const CLINICAL = SECTIONS.filter((one) => !SELECTORS[one].priority && !['patient', 'drugs', 'billing'].includes(one))
   const ROWS = 100
   let filter = $state('')
   let count = $state(ROWS)

@@ -18,7 +18,7 @@ function decoded({ contentType, data }: Json): Content {
   return { mediaType: String(contentType ?? 'application/octet-stream').toLowerCase(), data: new Uint8Array(text.length).map((_, at) => text.charCodeAt(at)) }
 }
 
-async function fetched({ resource, source, record: referrer }: Entry, attachment: Json): Promise<Content | null> {
+async function fetched({ resource, source, record: referrer }: Entry & { resource: Json }, attachment: Json): Promise<Content | null> {
   if (attachment.data) return decoded(attachment)
   const url = String(attachment.url ?? '')
   if (isExternal(url, referrer)) return null
@@ -33,7 +33,7 @@ function narrativesOf(part: Json, title = ''): Attachment[] {
 }
 
 export function attachmentsOf(entry: Entry): Attachment[] {
-  const { resource, record } = entry
+  const { resource, record }: { resource: Json; record: Content } = entry
   if (!resource) return [{ title: '', open: async () => record }]
   const parts = resource.resourceType === 'Binary' ? [resource] : [...listOf(resource.content), ...listOf(resource.presentedForm)]
   const attached = parts.map((one) => one?.attachment ?? one).filter((one) => one?.data || one?.url)

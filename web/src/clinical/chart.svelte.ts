@@ -2,7 +2,8 @@
 
 import { equal } from '../core/bytes'
 import { type Entry, type Loaded, entryOf, newestFirst, resourceOf } from './entries'
-import { OLDER_COUNT, SECTIONS, SELECTORS, type Section } from './sections'
+import { RecordIndex, refersToProduct } from './references'
+import { OLDER_COUNT, SECTIONS, SELECTORS, type Section, homeOf } from './sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted } from './source'
 
 interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; unopened?: Page['unopened'] }
@@ -35,7 +36,6 @@ class Feed {
   private readonly pages = new Map<Section, { count: number; keys: Set<string> }>()
   private readonly relayed = new Map<string, Source>()
   private isRemoved = false
-  private readonly drugs = new Map<string, unknown>()
   private queue = Promise.resolve()
 
   constructor(readonly source: Source, private readonly closed: AbortSignal) {}
@@ -104,7 +104,6 @@ class Feed {
   }
 
   private keepOnly(isKept: (entry: Entry) => boolean): void {
-    for (const entry of this.entries) if (entry.section === 'drugs' && !isKept(entry)) this.drugs.delete(entry.resource?.id)
     this.entries = this.entries.filter(isKept)
   }
 
@@ -143,17 +142,12 @@ class Feed {
     const known = new Set(this.entries.map((one) => one.record.key))
     const added = records.filter(({ key }) => !known.has(key) && known.add(key)).map((record): Loaded => {
       const resource = resourceOf(record)
-      return { record, resource, source: this.sourceOf(record), section: resource?.resourceType === 'Medication' ? 'drugs' : section }
+      return { record, resource, source: this.sourceOf(record), section: homeOf(resource, section) }
     })
-    const drugs = added.filter((one) => one.section === 'drugs' && one.resource)
-    for (const { resource } of drugs) {
-      // A vault can hold records of two systems that use one id for different drugs. No name is safer than a wrong one.
-      const isAmbiguous = this.drugs.has(resource.id) && JSON.stringify(this.drugs.get(resource.id)) !== JSON.stringify(resource)
-      this.drugs.set(resource.id, isAmbiguous ? null : resource)
-    }
-    const describe = (one: Loaded) => entryOf(one, (id) => this.drugs.get(id))
-    const earlier = this.entries.map((one) => (drugs.length && one.resource?.medicationReference ? describe(one) : one))
-    this.entries = [...earlier, ...added.map(describe)]
+    const isProduct = ({ resource }: Loaded) => resource?.resourceType === 'Medication' || resource?.resourceType === 'Device'
+    const products = new RecordIndex([...this.entries, ...added].filter(isProduct))
+    const isOutdated = added.some(isProduct) ? refersToProduct : () => false
+    this.entries = [...this.entries.map((one) => (isOutdated(one) ? entryOf(one, products) : one)), ...added.map((one) => entryOf(one, products))]
     this.update(section, { state: 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
   }
 

@@ -5,7 +5,8 @@ import { unpack } from '../core/codec'
 import { Unavailable } from '../core/errors'
 import { bytes, number, row } from '../core/rows'
 import { type Json, codesOf, listOf } from './fhir'
-import { SELECTORS, type Section } from './sections'
+import { PrioritySearch } from './gateway-priorities'
+import { SECTIONS, SELECTORS, type Section } from './sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted, serverOf } from './source'
 
 export interface Answer { status: number; body: Json }
@@ -37,6 +38,8 @@ const SEARCHES: Record<Section, Search[]> = {
   medicines: [withDrug('MedicationRequest', 'authoredon'), withDrug('MedicationStatement', 'effective')],
   drugs: [],
   problems: [search('Condition', 'recorded-date')],
+  alerts: [],
+  latest: [],
   results: [search('Observation', 'date', 'category:not=vital-signs')],
   vitals: [search('Observation', 'date', 'category=vital-signs')],
   letters: [search('DocumentReference', 'date'), search('DiagnosticReport', 'date'), search('Composition', 'date'), search('ImagingStudy', 'started')],
@@ -59,6 +62,8 @@ const isWarning = (resource: Json) => resource.resourceType === 'OperationOutcom
 const serverIn = (bundle: Json) => serverOf(bundle?.entry?.[0]?.fullUrl)
 const recordOf = (resource: Json, server?: string): SourceRecord => ({ server, key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
 
+const placeOf = (section: Section) => (section === 'latest' ? SECTIONS.indexOf('vitals') + 0.5 : SECTIONS.indexOf(section))
+
 /** Divide a search that finds more than the gateway's limit into periods, newest first. Empty if that is impossible. */
 function divide(whole: Search): Search[] {
   if (!whole.date || whole.period === 'undated') return []
@@ -79,6 +84,7 @@ export class GatewaySource implements Source {
   /** For each section and resource type, the searches that are left, newest first. */
   private readonly left = new Map<Section, Search[][]>()
   private readonly delivered = new Set<string>()
+  private readonly results = new Map<string, Json>()
   private readonly searched = new Set<Section>()
 
   /** `patient` is the FHIR id, or null if patients read their own chart. */
@@ -87,8 +93,9 @@ export class GatewaySource implements Source {
   /** A section that fails does not keep the later ones from loading. The first failure is thrown at the end. */
   async *load(wanted: Wanted): AsyncGenerator<Page> {
     const failures: unknown[] = []
-    for (const { section, count } of wanted) {
-      const page = await this.page(section, count).catch((error) => void failures.push(error))
+    // The newest results tell which tests the search for the latest values can leave out.
+    for (const { section, count } of wanted.toSorted((a, b) => placeOf(a.section) - placeOf(b.section))) {
+      const page = await (SELECTORS[section].priority ? this.priorityPage(section) : this.page(section, count)).catch((error) => void failures.push(error))
       if (page) yield page
     }
     if (failures.length) throw failures[0]
@@ -99,6 +106,7 @@ export class GatewaySource implements Source {
     const again = wanted.filter((one) => this.searched.has(one.section))
     for (const { section } of again) this.left.delete(section)
     this.delivered.clear()
+    this.results.clear()
     return this.load(again)
   }
 
@@ -107,6 +115,15 @@ export class GatewaySource implements Source {
     if ([403, 404, 413].includes(status)) return null // 413: too large for the portal.
     if (status !== 200) throw new Unavailable(`the gateway answered with status ${status}`)
     return recordOf(body)
+  }
+
+  private async priorityPage(section: Section): Promise<Page> {
+    const isRead = (one: Section) => this.left.get(one)?.every((queue) => !queue.length)
+    const search = new PrioritySearch(this.get, this.patient)
+    const found = section === 'alerts' ? await search.alerts() : isRead('results') && isRead('vitals') ? null : await search.latest(this.results.values())
+    const records = (found?.bundles ?? []).flatMap((bundle) => resourcesOf(bundle).map((one) => recordOf(one, serverIn(bundle))))
+    this.searched.add(section)
+    return { section, records, coverage: found?.isDenied ? 'none' : this.coverage(section), hasMore: found?.hasMore ?? false, hasGaps: found?.hasGaps }
   }
 
   private async page(section: Section, count: number): Promise<Page> {
@@ -134,6 +151,7 @@ export class GatewaySource implements Source {
     const matches = resources.filter((one) => one.resourceType === current.type && (page.section !== 'results' || !codesOf(one.category).includes('vital-signs')))
     page.records.push(...[...matches, ...resources.filter((one) => one.resourceType === 'Medication')].map((one) => recordOf(one, serverIn(body))))
     page.hasGaps ||= resources.some(isWarning)
+    for (const one of current.type === 'Observation' && current.date ? matches : []) this.results.set(one.id, one)
     const next = nextOf(body)
     if (next) queue.unshift({ ...current, next })
     // Unsorted results must be read to the end, or the newest could be missing.
@@ -170,12 +188,13 @@ export class GatewaySource implements Source {
 }
 
 /**
- * Open a chart in an emergency with three searches, because each search is an access that a privacy officer must review.
- * One search has the essential sections, two have the results and vital signs, and the rest loads only on request,
- * apart from the sections in `further`.
+ * Open a chart in an emergency with six searches, because each search is an access that a privacy officer must review.
+ * One search has the essential sections, three have the alerts, and two the results and vital signs. The rest loads only
+ * on request, apart from the sections in `further`.
  */
 export function withFewSearches(source: GatewaySource, get: Get, patient: string, further: readonly Section[] = []): Source & Pick<GatewaySource, 'renew'> {
   const typesOf = (section: Section) => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
+  const isFetchedTogether = (section: Section) => SELECTORS[section].isEssential && !SELECTORS[section].priority
   let isOpen = false
   let together: Wanted = []
   let server: string | undefined
@@ -196,9 +215,9 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
   }
 
   async function* open(wanted: Wanted): AsyncGenerator<Page> {
-    const essential = wanted.filter((one) => SELECTORS[one.section].isEssential)
+    const essential = wanted.filter((one) => isFetchedTogether(one.section))
     const found = await everything(essential)
-    const searched = wanted.filter((one) => ['results', 'vitals', ...further].includes(one.section) || (!found && essential.includes(one)))
+    const searched = wanted.filter((one) => ['alerts', 'latest', 'results', 'vitals', ...further].includes(one.section) || (!found && essential.includes(one)))
     isOpen = true
     together = found ? essential : []
     yield* wanted.filter((one) => !searched.includes(one)).map(({ section }) => pageOf(section, found ?? []))
@@ -208,7 +227,7 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
   async function* renew(wanted: Wanted): AsyncGenerator<Page> {
     const found = together.length ? await everything(together) : []
     yield* found ? together.map(({ section }) => pageOf(section, found)) : source.load(together)
-    yield* source.renew(wanted.filter((one) => found || !SELECTORS[one.section].isEssential))
+    yield* source.renew(wanted.filter((one) => found || !isFetchedTogether(one.section)))
     if (!found) together = []
   }
 

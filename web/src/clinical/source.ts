@@ -50,8 +50,16 @@ export interface Source {
 
 /** Return the base URL in an absolute reference such as `https://host/fhir/Binary/7`. */
 export const serverOf = (reference = ''): string | undefined => /^(https?:\/\/.+)\/[^/]+\/[^/]+$/i.exec(reference.replace(/\/_history\/.*/, ''))?.[1]
-/** Whether a record refers to another server than its own, where the same id means another drug or another patient's letter. */
-export const isExternal = (reference: string, { server }: SourceRecord): boolean => server !== undefined && (serverOf(reference) ?? server) !== server
+/** Write a server's address as vaults do (p2pledger/fhir/identity.py). */
+export const plainServer = (address: string): string => address.replace(/^https?:\/\/([^/]+)/i, (_, host: string) => host.toLowerCase())
+/** Return the server that gave a record its id, or an empty text if that is unknown. */
+export const originServerOf = ({ server, stored }: SourceRecord): string => (server === undefined ? (stored?.origin?.server ?? '') : plainServer(server))
+
+/** Whether a record refers to another server than its own, where the same id means another letter. */
+export function isExternal(reference: string, record: SourceRecord): boolean {
+  const [own, named] = [originServerOf(record), serverOf(reference)]
+  return own !== '' && !own.startsWith('from ') && named !== undefined && plainServer(named) !== own
+}
 
 export const recordKey = (batch: Bytes, index: number): string => `${hex(batch)}/${index}`
 export const fromVault = (stored: OwnRecord): SourceRecord => ({ key: recordKey(stored.batch, stored.index), mediaType: stored.mediaType, data: stored.data, stored })

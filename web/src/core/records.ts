@@ -7,6 +7,7 @@ import { bytes16, list, oneOf, sourceOf, tuple } from './decoding'
 import { WrongFile } from './errors'
 import { openObject } from './opening'
 import { commit } from './operations'
+import { type Origin, originsIn } from './origins'
 import type { ListedBatch, SealedRecord } from './own-records'
 import { sealTo } from './sealing'
 import { rootFromPath } from './verify'
@@ -14,7 +15,7 @@ import { type CopiedBatch, type ManifestEntry, type RecordBatch, decodeCopiedBat
 
 type BoxOpener = (sealed: Bytes) => Bytes | null
 export type { CopiedBatch }
-export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number }
+export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number; origin?: Origin }
 export interface ShelvedRecord extends OwnRecord {
   compartment: Bytes
   isSensitive: boolean
@@ -56,12 +57,13 @@ export async function listBatch(batch: ListedBatch, terms: RecordBatch, patient:
   for (const opener of openers) {
     const manifest = await openObject(batch.manifest, concat(utf8('p2pl/manifest/1'), batch.id), opener)
     if (manifest === null) continue
-    const entries = new Map(decodeManifest(unpack(manifest)).entries.map((entry) => [entry.index, entry]))
+    const decoded = decodeManifest(unpack(manifest))
+    const [entries, originOf] = [new Map(decoded.entries.map((entry) => [entry.index, entry])), originsIn(decoded)]
     return batch.indices.map((index) => {
       const entry = entries.get(index) ?? fail('a record that its manifest does not have')
       return {
         batch: batch.id, index, size: entry.size, type: entry.resourceType, id: entry.resourceId, date: entry.clinicalDate ?? '',
-        resourceClass: entry.resourceClass, compartment: entry.compartment, open: (sealed) => openRecord(sealed, entry, terms, opener),
+        resourceClass: entry.resourceClass, compartment: entry.compartment, open: async (sealed) => ({ ...(await openRecord(sealed, entry, terms, opener)), origin: originOf(entry) }),
       }
     })
   }

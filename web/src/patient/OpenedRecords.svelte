@@ -1,6 +1,6 @@
 <!-- Names the records of one vault access. The names are health data, so this needs an unlock and stores none of them. -->
 <script lang="ts">
-  import { type Entry, entryOf, newestFirst, resourceOf } from '../clinical/entries'
+  import { type Entry, entriesOf, newestFirst, resourceOf } from '../clinical/entries'
   import { dateText } from '../clinical/fhir'
   import { SECTIONS, sectionOf } from '../clinical/sections'
   import { fromVault, recordKey } from '../clinical/source'
@@ -25,8 +25,7 @@
     const source = vaultSource(patient, wallet, () => {})
     const records = (await (await chart.fetch(listed))(listed)).map(fromVault)
     const loaded = records.map((record) => ({ record, source, section: sections.get(record.key)!, resource: resourceOf(record) }))
-    const drugs = Map.groupBy(loaded.filter((one) => one.section === 'drugs'), (one) => one.resource?.id)
-    return loaded.map((one) => entryOf(one, (id) => (drugs.get(id)?.length === 1 ? drugs.get(id)![0]!.resource : null))).sort(newestFirst)
+    return entriesOf(loaded).sort(newestFirst)
   }
 
   async function use(wallet: Wallet) {

@@ -2,7 +2,7 @@
 
 import { GatewaySource, readAnswer } from '../clinical/gateway'
 import { SECTIONS, SELECTORS, type Section, sectionOf } from '../clinical/sections'
-import { type Page, type Source, type SourceRecord, type Wanted, fromVault } from '../clinical/source'
+import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
 import { concat, fail, hex } from '../core/bytes'
 import { pack } from '../core/codec'
 import { said } from '../core/crypto'
@@ -12,16 +12,18 @@ import { boxOpener } from '../core/opening'
 import { type CopiedBatch, type ListedRecord } from '../core/records'
 import { type OwnChart, openChart } from './chart'
 import { type Patient } from './patient.svelte'
+import { type Priorities, fetchPriorities } from './priorities'
 
 const SIGNED_FOR_MS = 600_000
 const ANSWER_MS = 100_000
 /** A page of scanned letters stops here, so that it arrives on a phone. */
 const PAGE_BYTES = 8 * 2 ** 20
+const ALERT_TYPES = ['Flag', 'Consent', 'Device', 'DeviceUseStatement', 'ServiceRequest', 'DocumentReference', 'Observation']
 
 class VaultSource implements Source {
   private opened?: { chart: OwnChart; left: Map<Section, ListedRecord[]> }
 
-  constructor(readonly name: string, private readonly open: () => Promise<OwnChart>, private readonly isWhole: boolean) {}
+  constructor(readonly name: string, private readonly open: () => Promise<OwnChart>, private readonly isWhole: boolean, private readonly prioritise: () => Promise<Priorities | null>) {}
 
   async *load(wanted: Wanted): AsyncGenerator<Page> {
     const { chart, left } = await this.contents()
@@ -53,9 +55,17 @@ class VaultSource implements Source {
   private async contents() {
     if (this.opened) return this.opened
     const chart = await this.open()
+    const priorities = await this.prioritise()
     // A file that is filed with its document is opened from there, and is no entry of its own.
     const newestFirst = chart.listed.filter((one) => one.type !== 'Binary' || one.resourceClass !== 'document').toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
-    return (this.opened = { chart, left: Map.groupBy(newestFirst, (one) => sectionOf(one.resourceClass, one.type)) })
+    const left = Map.groupBy(newestFirst, (one) => sectionOf(one.resourceClass, one.type))
+    for (const section of SECTIONS.filter((one) => SELECTORS[one].priority)) {
+      const keys = priorities?.[section as 'alerts' | 'latest']
+      // Without the vault's help, these are all the records among which they could be.
+      const mayBe = (one: ListedRecord) => SELECTORS[section].classes.includes(one.resourceClass) && (section === 'latest' || ALERT_TYPES.includes(one.type))
+      left.set(section, newestFirst.filter((one) => keys?.has(recordKey(one.batch, one.index)) ?? mayBe(one)))
+    }
+    return (this.opened = { chart, left })
   }
 }
 
@@ -72,7 +82,7 @@ export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => vo
     return chart
   }
   // The records of a merged duplicate stay under its own id.
-  return new VaultSource(patient.house.name, open, !patient.view.status?.merged.length)
+  return new VaultSource(patient.house.name, open, !patient.view.status?.merged.length, async () => (file ? null : fetchPriorities(patient)))
 }
 
 /** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */

@@ -1,6 +1,6 @@
 /** Which of a patient's allergies and current medicines a choice of hers would keep from those who treat her. */
 
-import { entryOf, idOf, resourceOf } from '../clinical/entries'
+import { entriesOf, idOf, resourceOf } from '../clinical/entries'
 import { type Json } from '../clinical/fhir'
 import { type Section, SELECTORS } from '../clinical/sections'
 import { type Source } from '../clinical/source'
@@ -21,11 +21,9 @@ async function loadFrom(patient: Patient, source: Source, onGap: () => void): Pr
     loaded.push(...records.map((record) => ({ record, source, section, resource: resourceOf(record) })))
     if (hasMore || hasGaps) onGap()
   }
-  const drugs: Json[] = loaded.map((one) => one.resource).filter((one) => one?.resourceType === 'Medication')
-  const findDrug = (id: string) => (drugs.filter((one) => one.id === id).length === 1 ? drugs.find((one) => one.id === id) : null)
-  const entries = loaded.filter((one) => !drugs.includes(one.resource)).map((one) => entryOf(one, findDrug))
+  const entries = entriesOf(loaded).filter((one) => one.resource?.resourceType !== 'Medication')
   return entries.filter((one) => one.isCurrent).map(({ title, section, record, resource }) => {
-    const visit = resource?.encounter ?? resource?.context
+    const visit = (resource as Json)?.encounter ?? (resource as Json)?.context
     return { patient, title, isAllergy: section === 'allergies', stored: record.stored as ShelvedRecord | undefined, visit: visit && idOf(String(visit.reference)) }
   })
 }

@@ -25,7 +25,10 @@
     ])
     const none = $derived([...namesIn('none'), ...namesIn('relayed').filter(isEmpty)])
     const people = $derived(
-        chart.of('patient').map((one) => ({ ...identityOf(one.resource ?? {}), at: one.source.name })),
+        chart.of('patient').map((one) => ({
+            ...identityOf(one.resource?.resourceType === 'Patient' ? one.resource : {}),
+            at: one.source.name,
+        })),
     )
     const named = $derived(people.filter((one) => one.name))
     const hasOtherNames = $derived(

@@ -6,6 +6,7 @@ import { type Value, pack, unpack } from '../core/codec'
 import { said, x25519 } from '../core/crypto'
 import { bodyOf, commit } from '../core/operations'
 import { bytes, maybe, number, row, text, type Row } from '../core/rows'
+import { type RecordOrigin, decodeRecordOrigin } from '../core/wire/summary'
 import { type Reader, converse } from './conversation'
 import { type EmergencyNote, readNote } from './emergency-notes'
 import { told } from './words'
@@ -59,16 +60,18 @@ export async function signAccess({ ledger, persona: reader, ...wish }: Reader, [
   return { access, transaction: [await reader.sign(body), body, inner] }
 }
 
-/** Request the records. Each access is a line in the patient's log. Throws Declined, Unavailable, ProofError. */
-export async function askFor(reader: Reader, wish: Wish): Promise<{ windows: WindowContent[]; accesses: Access[]; need: Value; notes: EmergencyNote[] }> {
+/** Request the records. Each access is a line in the patient's log. An older vault sends no `origins`. Throws Declined, Unavailable, ProofError. */
+export async function askFor(reader: Reader, wish: Wish): Promise<{ windows: WindowContent[]; origins: RecordOrigin[] | null; accesses: Access[]; need: Value; notes: EmergencyNote[] }> {
   const form = [reader.persona.account, wish.patient, wish.windows, reader.purpose, reader.reason, reader.confirmation ?? null, wish.only ?? null]
   const accesses: Access[] = []
   const notes: EmergencyNote[] = []
   let windows: WindowContent[] = []
+  let origins: RecordOrigin[] | null = null
   let need: Value = null
   for await (const { kind, fields, reply } of converse(reader, 'ask', form)) {
     if (kind === 'listed') {
       windows = row(fields[0]).map(row).map(([refs, hasMore, coverage]) => ({ refs: row(refs), hasMore: hasMore === true, coverage: text(coverage) as Coverage }))
+      origins = fields[1] ? row(fields[1]).map((one) => decodeRecordOrigin(one)) : null
     } else if (kind === 'need') {
       need = fields[0]!
     } else if (kind === 'note') {
@@ -83,5 +86,5 @@ export async function askFor(reader: Reader, wish: Wish): Promise<{ windows: Win
       else access.sealed.push(...row(fields[0]).map((one) => row(unpack(bytes(one)))))
     }
   }
-  return { windows, accesses, need, notes }
+  return { windows, origins, accesses, need, notes }
 }

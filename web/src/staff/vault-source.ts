@@ -1,8 +1,9 @@
 /** A practitioner's source for the records in one hospital's vault. */
 
-import { OLDER_COUNT, SELECTORS, type Section } from '../clinical/sections'
+import { OLDER_COUNT, SELECTORS, type Section, sectionsBehind } from '../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
 import { type Value } from '../core/codec'
+import { type Origin } from '../core/origins'
 import { bytes, number, row } from '../core/rows'
 import { type Reader } from './conversation'
 import { type EmergencyNote } from './emergency-notes'
@@ -24,8 +25,8 @@ const WINDOW_MAX = 1024
 const keyOf = (ref: Value | undefined) => recordKey(bytes(row(ref)[0]), number(row(ref)[1]))
 
 function windowOf(section: Section, skip: number, count: number, isWhole = false): Value {
-  const { classes, types = [], isEssential = false } = SELECTORS[section]
-  return [classes, types, skip, count, null, isEssential || isWhole]
+  const { classes, types = [], isEssential = false, priority } = SELECTORS[section]
+  return [priority ? [priority] : classes, types, skip, count, null, isEssential || isWhole]
 }
 
 export class VaultSource implements Source {
@@ -34,6 +35,9 @@ export class VaultSource implements Source {
   private readonly opened = new Map<string, SourceRecord>()
   /** The records that were allowed but could not be decrypted. Asking for them again would not help. */
   private readonly unreadable = new Set<string>()
+  private readonly origins = new Map<string, Origin>()
+  /** A vault of release 0.3.0 finds no alerts or latest values. */
+  private hasPriorities = true
 
   constructor(
     readonly name: string,
@@ -48,13 +52,22 @@ export class VaultSource implements Source {
     const asked = wanted.map(({ section, count }) => windowOf(section, loaded(section), count))
     const { windows, accesses } = await this.request(this.reader, asked)
     const denial = accesses.find((one) => one.denial)?.denial
-    const isClosed = windows.every((one) => one.coverage === 'none' && !one.refs.length)
+    const isClosed = windows.every(
+      (one, at) => !one.refs.length && (one.coverage === 'none' || SELECTORS[wanted[at]!.section].priority),
+    )
     if (denial && isClosed && !this.progress.size) throw new Declined(403, told.charts.refused(denial))
+    const unfinished = wanted.map((one) => one.section).filter((_, at) => windows[at]!.hasMore)
     for (const [at, { section }] of wanted.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
       this.progress.set(section, { count: loaded(section) + refs.length, hasMore })
-      yield { section, records, coverage, hasMore, hasGaps: records.length < refs.length }
+      yield {
+        section,
+        records,
+        coverage,
+        hasMore,
+        hasGaps: records.length < refs.length || this.mayLack(section, unfinished),
+      }
     }
   }
 
@@ -70,6 +83,7 @@ export class VaultSource implements Source {
     const lacking = windows.flatMap((one) => one.refs).filter(isNew)
     const reader = this.reader.purpose === 'BTG' && !mayBreakGlass ? ordinary(this.reader) : this.reader
     const accesses = lacking.length ? (await this.request(reader, asked, lacking)).accesses : []
+    const unfinished = sections.filter((_, at) => windows[at]!.hasMore)
     for (const [at, section] of sections.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
@@ -77,7 +91,13 @@ export class VaultSource implements Source {
         yield { section, records, coverage, hasMore, unopened: 'some' }
       } else {
         this.progress.set(section, { count: refs.length, hasMore })
-        yield { section, records, coverage, hasMore, hasGaps: records.length < refs.length }
+        yield {
+          section,
+          records,
+          coverage,
+          hasMore,
+          hasGaps: records.length < refs.length || this.mayLack(section, unfinished),
+        }
       }
     }
   }
@@ -93,9 +113,18 @@ export class VaultSource implements Source {
     return Math.min(hasMore ? count : count + OLDER_COUNT, WINDOW_MAX)
   }
 
+  /** Without the vault's help, alerts and latest values are complete only if the sections that have them are. */
+  private mayLack(section: Section, unfinished: readonly Section[]): boolean {
+    return !this.hasPriorities && sectionsBehind(section).some((one) => unfinished.includes(one))
+  }
+
   private async request(reader: Reader, windows: Value[], only?: Value[]) {
     const answer = await askFor(reader, { patient: this.pid, windows, only })
     if (reader === this.reader && answer.need) this.listener.need(answer.need)
+    this.hasPriorities = answer.origins !== null
+    for (const { ref, server, name, links } of answer.origins ?? []) {
+      this.origins.set(recordKey(ref.batchId, ref.index), { server, name, links: new Map(links) })
+    }
     answer.notes.forEach(this.listener.note)
     return answer
   }
@@ -105,7 +134,7 @@ export class VaultSource implements Source {
     for (const access of accesses) {
       const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(ref)) && !this.opened.has(keyOf(ref)))
       for await (const stored of openRecords(this.reader.ledger, this.reader.persona, { ...access, sealed })) {
-        const record = fromVault(stored)
+        const record = fromVault({ ...stored, origin: this.origins.get(recordKey(stored.batch, stored.index)) })
         this.opened.set(record.key, record)
       }
       for (const [ref] of sealed) if (!this.opened.has(keyOf(ref))) this.unreadable.add(keyOf(ref))

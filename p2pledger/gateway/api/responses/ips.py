@@ -15,18 +15,14 @@ from typing import Any
 import msgspec
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.clinical_dates import clinical_date
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.gateway.api.responses.ips_rows import COLUMNS, cells_of
 from p2pledger.gateway.api.responses.reply import HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.operations.summary import ReleasedSummary, SectionContent
-from p2pledger.gateway.operations.summary_sections import references_of, statuses_of, strings_at
-from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.primitives.errors import InvalidInput
 
 COMPOSITION_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Composition-uv-ips"
 BUNDLE_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Bundle-uv-ips"
@@ -63,7 +59,7 @@ class _Document:
         by_id = {str(one.get("id")): f"{one['resourceType']}/{one.get('id')}" for one in resources}
         for resource in resources:
             _resolve_references(resource, by_id)
-        composition = self._composition(f"Patient/{resources[0]['id']}", custodians)
+        composition = self._composition(f"Patient/{resources[0]['id']}")
         entries = [
             {"fullUrl": urls.url((one["resourceType"], str(one.get("id")))), "resource": one}
             for one in (composition, *resources)
@@ -79,7 +75,7 @@ class _Document:
         }
         return urls.rewritten(msgspec.json.encode(bundle))
 
-    def _composition(self, subject: str, custodians: Mapping[str, ExtractedResource]) -> dict[str, Any]:
+    def _composition(self, subject: str) -> dict[str, Any]:
         return {
             "resourceType": "Composition",
             "id": token_hex(16),
@@ -91,13 +87,15 @@ class _Document:
             "date": instant(self.summary.now_ms),
             "author": [self.summary.author],
             "title": "International Patient Summary",
-            "section": [self._section(one, custodians) for one in self.summary.sections],
+            "section": [self._section(one) for one in self.summary.sections],
         }
 
-    def _section(self, content: SectionContent, custodians: Mapping[str, ExtractedResource]) -> dict[str, Any]:
-        rows = "".join(_row("td", self._cells(self.records[name].item, custodians.get(name))) for name in content.names)
-        table = f"<table>{_row('th', ('Record', 'Status', 'Date', 'Source'))}{rows}</table>" if rows else ""
-        notes = "".join(f"<p>{_text(one)}</p>" for one in (_NOTICE if rows else _EMPTY, *content.warnings))
+    def _section(self, content: SectionContent) -> dict[str, Any]:
+        assert all(one.record.name in self.records for one in content.rows), "the gate has released every row"
+        rows = "".join(_row("td", cells_of(one)) for one in content.rows)
+        table = f"<table>{_row('th', COLUMNS)}{rows}</table>" if rows else ""
+        warnings = "".join(f"<p>{_text(one)}</p>" for one in content.warnings)
+        notes = f"<p>{_NOTICE if rows else _EMPTY}</p>{warnings}"
         found = {
             "title": content.section.title,
             "code": {"coding": [{"system": _LOINC, "code": content.section.code}]},
@@ -105,24 +103,7 @@ class _Document:
         }
         if not rows:
             return {**found, "emptyReason": {"coding": [_UNAVAILABLE], "text": _EMPTY}}
-        return {**found, "entry": [{"reference": name} for name in content.names]}
-
-    def _cells(self, item: ExtractedResource, provenance: ExtractedResource | None) -> tuple[str, ...]:
-        resource = item.resource
-        wanted = {local_id(one) for one in references_of(resource)}
-        inner = [
-            one for one in values_at(resource, ["contained"]) if isinstance(one, dict) and f"#{one.get('id')}" in wanted
-        ]
-        referenced = (self.records[name].item.resource for name in self.summary.referenced)
-        named = [resource, *inner, *(one for one in referenced if one.get("id") in wanted)]
-        label = next((text for one in named for text in _labels(one)), f"(unnamed {item.resource_type})")
-        source = self.summary.author if provenance is None else provenance.resource["agent"][0]["who"]
-        return (
-            ": ".join([label, *_details(resource)]),
-            ", ".join(statuses_of(resource)),
-            _date(resource),
-            str(source["display"]),
-        )
+        return {**found, "entry": [{"reference": one.record.name} for one in content.rows]}
 
 
 def _resolve_references(resource: dict[str, Any], by_id: Mapping[str, str]) -> None:
@@ -139,32 +120,6 @@ def _resolve_references(resource: dict[str, Any], by_id: Mapping[str, str]) -> N
         elif "?" in address:
             del element["reference"]
             element.setdefault("display", address)
-
-
-def _concept(resource: Resource, element: str) -> list[str]:
-    return strings_at(resource, f"{element}.text", f"{element}.coding.display", f"{element}.coding.code")[:1]
-
-
-def _labels(resource: Resource) -> list[str]:
-    coded = [text for one in ("code", "medicationCodeableConcept", "vaccineCode") for text in _concept(resource, one)]
-    typed = _concept(resource, "type") if resource.get("resourceType") == "Device" else []
-    return [*coded, *typed, *strings_at(resource, "medicationReference.display", "device.display")]
-
-
-def _details(resource: Resource) -> list[str]:
-    """Return a result's value, a dosage, or how critical an allergy is."""
-    quantity = " ".join(strings_at(resource, "valueQuantity.comparator", "valueQuantity.value", "valueQuantity.unit"))
-    texts = strings_at(resource, "valueString", "valueInteger", "valueBoolean", "dosage.text", "dosageInstruction.text")
-    critical = [f"criticality {one}" for one in strings_at(resource, "criticality")]
-    forbidden = ["DO NOT GIVE"] if resource.get("doNotPerform") is True else []
-    return [*forbidden, *filter(None, [quantity]), *_concept(resource, "valueCodeableConcept"), *texts, *critical]
-
-
-def _date(resource: Resource) -> str:
-    try:
-        return (clinical_date(resource) or "")[:10]
-    except InvalidInput:
-        return ""
 
 
 def _text(text: str) -> str:

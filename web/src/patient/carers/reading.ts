@@ -94,8 +94,8 @@ export function carerSource(appointment: Appointment, inTurn: <T>(work: () => Pr
 
   async function* read(wanted: Wanted, skipped: (section: Section) => number): AsyncGenerator<Page> {
     const asked = wanted.map(({ section, count }) => {
-      const { classes, types = [] } = SELECTORS[section]
-      return [classes, types, skipped(section), Math.min(count, WINDOW_MAX), null, false]
+      const { classes, types = [], priority } = SELECTORS[section]
+      return [priority ? [priority] : classes, types, skipped(section), Math.min(count, WINDOW_MAX), null, false]
     })
     const windows = await request(asked)
     for (const [at, { section }] of wanted.entries()) {

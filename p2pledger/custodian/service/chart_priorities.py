@@ -1,0 +1,89 @@
+"""Find the records that a summary loads first: alerts, and the latest values of each test.
+
+A manifest has no clinical codes, so the records are decrypted once. What is remembered of each lives only in memory,
+and counts only while the record is among those that the reader may see.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from threading import Lock
+
+from cachetools import LRUCache
+
+from p2pledger.fhir.clinical.alerts import ALERT_TYPES, alert_kind
+from p2pledger.fhir.clinical.results import ResultFacts, latest_places, result_facts
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+from p2pledger.vault.summary_wire import ALERT, LATEST, RecordOrigin
+
+_RESULT_CLASSES = ("laboratory", "observation", "vital-signs")
+PRIORITY_CLASSES: Mapping[str, tuple[str, ...]] = {
+    ALERT: ("other", "device", "procedure", "document", "social-history", *_RESULT_CLASSES),
+    LATEST: _RESULT_CLASSES,
+}
+"""The classes in which each kind is looked for. Problems and medicines are loaded whole in any case."""
+_REMEMBERED_MAX = 200_000
+
+
+@dataclass(frozen=True, slots=True)
+class _Facts:
+    is_alert: bool
+    result: ResultFacts | None = None
+
+
+class ChartPriorities:
+    """Selects the records that must not wait for "Load older entries". Its methods block, and raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        self._known = LRUCache[RecordRef, _Facts](_REMEMBERED_MAX)
+        self._lock = Lock()
+
+    def among(self, manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> dict[str, list[RecordRef]]:
+        """Return the alerts and the latest results among these records. Hidden records must not be passed."""
+        wanted, facts, results = set(refs), dict[RecordRef, _Facts](), list[RecordRef]()
+        for manifest in manifests:
+            for entry in filter(_is_candidate, manifest.entries):
+                if (ref := manifest.ref(entry.index)) in wanted:
+                    facts[ref] = self._facts(manifest, entry)
+                    results += [ref] if entry.resource_class in _RESULT_CLASSES else []
+        latest = [results[place] for place in latest_places([facts[one].result for one in results])]
+        return {ALERT: [ref for ref, one in facts.items() if one.is_alert], LATEST: latest}
+
+    def _facts(self, manifest: Manifest, entry: ManifestEntry) -> _Facts:
+        ref = manifest.ref(entry.index)
+        with self._lock:
+            if (known := self._known.get(ref)) is not None:
+                return known
+        try:
+            resource = json.loads(self._vault.open_entry(manifest, entry))
+        except Rejected:
+            return _Facts(is_alert=True)  # It is damaged and could be anything. The reader then learns of the gap.
+        result = result_facts(resource) if entry.resource_type == "Observation" else None
+        if result is not None:  # The test's name is not needed, and must not outlive an erasure.
+            result = replace(result, test=sha256(manifest.pid + result.test.encode())[:12].hex())
+        found = _Facts(alert_kind(resource) is not None, result)
+        with self._lock:
+            self._known[ref] = found
+        return found
+
+
+def origins_of(manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> tuple[RecordOrigin, ...]:
+    """Return what the manifests know about the server, the name and the references of these records."""
+    wanted, batches, found = set(refs), {one.batch_id for one in refs}, list[RecordOrigin]()
+    for manifest in (one for one in manifests if one.batch_id in batches):
+        sources, links = manifest.sources, manifest.links
+        for entry in manifest.entries:
+            if (ref := manifest.ref(entry.index)) in wanted:
+                own = tuple(links.get(entry.index, {}).items())
+                found.append(RecordOrigin(ref, sources.get(entry.index, ""), entry.resource_id, own))
+    return tuple(found)
+
+
+def _is_candidate(entry: ManifestEntry) -> bool:
+    is_searched = entry.resource_class in PRIORITY_CLASSES[ALERT]
+    return is_searched and entry.resource_type in ALERT_TYPES and entry.media_type == FHIR_JSON

@@ -1,0 +1,69 @@
+"""The codes and words that the clinical rules recognise.
+
+`python -m tests.clinical.export_codes` copies `CODES` and `PATTERNS` to `web/src/clinical/codes.json` for the browser.
+"""
+
+from collections.abc import Mapping
+
+LOINC, SNOMED = "http://loinc.org", "http://snomed.info/sct"
+
+_WORDS = {
+    # Statuses. With any other status, a record stays in the summary.
+    "invalid": "entered-in-error refuted cancelled not-done not-taken superseded revoked declined rejected",
+    "ended": "inactive resolved stopped",
+    "endedWhenCompleted": "MedicationRequest MedicationStatement DeviceUseStatement",
+    "halted": "stopped not-taken on-hold",
+    "provisionalResult": "registered preliminary",
+    "revisedResult": "amended corrected",
+    "criticalFlag": "HH LL AA",
+    # SNOMED CT's "no known allergy", by what it denies, and the codes of the International Patient Summary.
+    "noAllergy": "716186003 160244002 no-known-allergies",
+    "noDrugAllergy": "409137002 no-known-medication-allergies",
+    "noFoodAllergy": "429625007 no-known-food-allergies",
+    "noEnvironmentAllergy": "428607008 428197003 no-known-environmental-allergies",
+    "noLatexAllergy": "716184000 1003774007",
+    "noAllergyInformation": "no-allergy-info",
+    # HL7's scope and categories of a Consent that is about treatment, and not about access to records.
+    "directiveConsent": "adr acd dnr hcd polst",
+    "directiveLoinc": "42348-3 64298-3 75320-2 81334-5 81351-9 84095-9 86533-7 92664-2 93037-0",
+    "directiveSnomed": "304251008 304252001 304253006 450476008",
+    "pregnancyStatusLoinc": "82810-3 11449-6",
+    "pregnancyTestLoinc": "2106-3 2118-8 80384-1",
+    "deliveryDateLoinc": "11778-8 11779-6 11780-4",
+    "pregnantSnomed": "77386006 72892002 47200007 102874004",
+    "notPregnant": "60001007 LA26683-5 261665006 UNK",
+    "positive": "10828004 260373001 LA6576-8 POS DET",
+    "implantSnomed": "441509002 443325000",
+    "warningSnomed": "718447001 405501007",  # Difficult intubation, and malignant hyperthermia.
+    # Codes that name no particular drug.
+    "anyDrug": "410942007 763158003 373873005 261665006 UNK OTH NI unknown",
+    # Words that do not tell one drug from another. A salt does if it is the first word, as in "potassium chloride".
+    "salts": """acetate besilate besylate bromide calcium citrate dihydrate etexilate fumarate hcl hydrobromide
+        hydrochloride magnesium maleate mesilate mesylate monohydrate natrium phosphate potassium sodium succinate
+        sulfate sulphate tartrate trihydrate""",
+    "formWords": """actuat and auto cap caps capsula capsule capsules chewable coated comprime comprimes comprimido
+        comprimidos compressa compresse containing cream day delayed dose drop drops dry er extended eye film
+        filmtablette filmtabletten for g gastro gel h hr in infusion inhalation inhaler injectable injection injector
+        iu iv kapsel kapseln l mcg medicinal meq metered mg ml mmol modified mr of ointment only oral patch pen po
+        powder precisely prefilled product prolonged release resistant retard solution spray sr substance suspension
+        syringe tab tablet tablets tablette tabletten tabs topical transdermal ug unit units unt xl xr""",
+}
+CODES: Mapping[str, frozenset[str]] = {name: frozenset(words.split()) for name, words in _WORDS.items()}
+
+PATTERNS: Mapping[str, str] = {
+    # The beginnings of ICD-10 codes.
+    "directiveIcd": r"^Z66",
+    "pregnantIcd": r"^(Z32\.?1|Z32\.?01|Z33\.?1|Z33!?$|Z34|Z35|Z3A|O09)",
+    "implantIcd": r"^Z95\.?[0-58]",
+    "warningIcd": r"^T88\.?[34]",
+    # Names, for records without a known code.
+    "directiveText": r"\b(dnr|dnar|dnacpr|do not (attempt )?resuscitat|not for (cpr|resuscitation)|code status"
+    r"|advance directive|living will|patientenverfügung|directives anticipées)",
+    "pregnantText": r"^(pregnant|pregnancy|schwanger(schaft)?|enceinte|grossesse|gravidanza|embarazo|embarazada)$",
+    "notPregnantText": r"^((not?|non|nicht|pas|unknown)\b|negativ)",
+    "positiveText": r"^(positi|detected)",
+    "noAllergyText": r"^(nka|no known allerg(y|ies)|keine (bekannten )?allergien( bekannt)?|aucune allergie connue"
+    r"|nessuna allergia nota|sin alergias conocidas)\.?$",
+    "noDrugAllergyText": r"^(nkda|no known (drug|medication) allerg(y|ies))\.?$",
+}
+"""Regular expressions that mean the same in Python and JavaScript. Both ignore case."""

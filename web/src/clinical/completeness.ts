@@ -1,0 +1,41 @@
+/** Say whether a section is complete, given that some of its records are loaded with another. */
+
+import type { Chart, SectionStatus } from './chart.svelte'
+import type { Section } from './sections'
+
+export interface Completeness extends SectionStatus {
+  /** The sections that have more to load for this one. */
+  unfinished: Section[]
+  /** Whether a test may be missing altogether, and not just its earlier values. */
+  mayLackTests: boolean
+}
+
+const WORST_FIRST = ['loading', 'failed', 'notLoaded', 'notCovered', 'noneVisible', 'noneRecorded'] as const
+/** A pregnancy or a pacemaker can be recorded as a problem, and a forbidden drug as a prescription. */
+const WITH_ALERTS: Section[] = ['alerts', 'problems', 'medicines', 'latest']
+
+export function completenessOf(chart: Chart, section: Section): Completeness {
+  if (section !== 'alerts') {
+    const [own, latest] = [chart.status(section), chart.status('latest')]
+    const dependsOnLatest = (section === 'results' || section === 'vitals') && own.hasMore
+    return {
+      ...own,
+      isLoading: own.isLoading || (dependsOnLatest && latest.isLoading),
+      unfinished: dependsOnLatest ? ['latest', section] : [section],
+      mayLackTests: dependsOnLatest && (latest.hasMore || latest.failed.length > 0),
+    }
+  }
+  const all = WITH_ALERTS.map((one) => chart.status(one))
+  const failed = [...new Set([...all, chart.status('results')].flatMap((one) => one.failed))]
+  const reasons = [...all.map((one) => one.emptiness), failed.length > 0 && 'failed']
+  return {
+    ...all[0]!,
+    isLoading: all.some((one) => one.isLoading),
+    hasMore: all.some((one) => one.hasMore),
+    failed,
+    emptiness: WORST_FIRST.find((reason) => reasons.includes(reason))!,
+    isUncovered: all.some((one) => one.isUncovered),
+    unfinished: WITH_ALERTS,
+    mayLackTests: false,
+  }
+}

@@ -1,0 +1,120 @@
+/**
+ * Describe prescriptions and statements, and reconcile those of all hospitals into one row for each drug.
+ * Disagreements are shown, and never resolved. As in p2pledger/fhir/clinical/medicines.py.
+ */
+
+import type { Dosage, Medication, MedicationAdministration, MedicationDispense } from 'fhir/r4'
+import { DAY_MS } from '../words'
+import { isIn } from './codes'
+import { type Order, dosagesOf } from './courses'
+import { dosagesText } from './dosage'
+import { drugIdentityOf, drugName, includesWords } from './drugs'
+import type { Badge, Description, Entry } from './entries'
+import { valuesAt } from './facts'
+import { conceptText, listOf, spanOf, termOf } from './fhir'
+import { isOrder } from './status'
+import { clinicalWords } from './words'
+
+export interface MedicineRow {
+  /** The newest current record of the drug. */
+  lead: Entry
+  /** Its other current records, and the stops that may be newer than one of them. Newest first. */
+  others: Entry[]
+  /** What the others say against the lead. */
+  badges: Badge[]
+}
+type MedicineRecord = Order | MedicationAdministration | MedicationDispense
+
+const told = clinicalWords
+const STATED = ['authoredOn', 'dateAsserted', 'effectiveDateTime', 'effectivePeriod.start']
+const ENDS = ['effectivePeriod.end', 'dosageInstruction.timing.repeat.boundsPeriod.end']
+
+export function describeMedicine(record: MedicineRecord, drug: Medication | undefined): Description {
+  const display = record.medicationReference?.display ?? ''
+  const title = conceptText(record.medicationCodeableConcept) || (drug && drugName(drug)) || display
+  const badges: Badge[] = includesWords(title, display) ? [] : [{ text: told.alsoNamed(display), tone: 'warning' }]
+  if (record.resourceType === 'MedicationRequest' && ['proposal', 'plan', 'option'].includes(record.intent)) {
+    badges.push({ text: record.intent === 'plan' ? told.statuses.planned : told.statuses.proposed, tone: 'warning' })
+  }
+  const dosages = isOrder(record)
+    ? dosagesOf(record)
+    : listOf<Dosage>(record.resourceType === 'MedicationDispense' ? record.dosageInstruction : record.dosage)
+  return {
+    title: title || told.unnamedDrug,
+    detail: dosagesText(dosages) || told.notStated,
+    badges,
+    drug: drugIdentityOf(record, drug),
+    product: drug,
+  }
+}
+
+function byDrug(entries: readonly Entry[]): Entry[][] {
+  const parents = new Map(entries.flatMap((one) => one.drug?.keys ?? []).map((key) => [key, key]))
+  const rootOf = (key: string): string => (parents.get(key) === key ? key : rootOf(parents.get(key)!))
+  for (const { keys, aliases } of entries.flatMap(({ drug }) => (drug?.keys.length ? drug : []))) {
+    for (const key of [...keys, ...aliases.filter((one) => parents.has(one))]) {
+      parents.set(rootOf(key), rootOf(keys[0]!))
+    }
+  }
+  return [...Map.groupBy(entries, (one) => (one.drug?.keys.length ? rootOf(one.drug.keys[0]!) : one)).values()]
+}
+
+/** Return the start and end of the last date at these paths that is not in the future. */
+function lastOf({ resource }: Entry, paths: readonly string[]): [start: number, end: number] {
+  const spans = paths.flatMap((path) => valuesAt(resource, path)).map((date) => spanOf(String(date)))
+  const past = spans.filter((one) => one !== undefined).filter(([start]) => start <= Date.now())
+  return past.sort((a, b) => b[0] - a[0] || b[1] - a[1])[0] ?? [-Infinity, -Infinity]
+}
+
+const statusIn = ({ resource }: Entry): string => (isOrder(resource) ? resource.status : '')
+const isForbidden = ({ resource }: Entry) => resource?.resourceType === 'MedicationRequest' && !!resource.doNotPerform
+
+/** Return whether an ended record says that the drug is not taken. A completed prescription may just be used up. */
+function isStop(entry: Entry): boolean {
+  const isFinished = statusIn(entry) === 'completed' && entry.resource?.resourceType === 'MedicationStatement'
+  return isFinished || isIn('halted', statusIn(entry))
+}
+
+/** Return whether a stop may have happened after a current record was written. */
+function mayBeNewer(stop: Entry, current: Entry): boolean {
+  const [writtenMs] = lastOf(current, STATED)
+  const [statedMs, endedMs] = [lastOf(stop, STATED)[1], lastOf(stop, ENDS)[1]]
+  if (statedMs > writtenMs || (statedMs === -Infinity && endedMs === -Infinity)) return true
+  // A change of dose ends one prescription on the day that it starts the next.
+  if (stop.source.name === current.source.name) return endedMs > writtenMs + DAY_MS
+  const isDated = valuesAt(stop.resource, 'dateAsserted').length > 0 || statusIn(stop) === 'not-taken'
+  if (isDated || endedMs > -Infinity) return endedMs > writtenMs
+  // The record says when the drug was started, but not when it was stopped.
+  return (spanOf(stop.resource?.meta?.lastUpdated)?.[1] ?? Infinity) > writtenMs
+}
+
+function disagreementsOf(lead: Entry, others: readonly Entry[]): Badge[] {
+  const objectionOf = (one: Entry) => {
+    if (one.isCurrent && isForbidden(one)) return told.doNotGive
+    return !one.isCurrent || statusIn(one) === 'on-hold' ? termOf(told.statuses, statusIn(one)) : ''
+  }
+  const objections = new Set(others.map(objectionOf).filter((one) => one && one !== objectionOf(lead)))
+  if (objections.size) return Array.from(objections, (one) => ({ text: told.disagreement(one), tone: 'danger' }))
+  const differs = (one: Entry) =>
+    one.title !== lead.title || one.detail !== lead.detail || objectionOf(one) !== objectionOf(lead)
+  return others.some(differs) ? [{ text: told.recordsDiffer, tone: 'warning' }] : []
+}
+
+function rowOf(records: readonly Entry[]): MedicineRow[] {
+  const times = new Map(records.map((one) => [one, lastOf(one, STATED)[0]]))
+  const sorted = records.toSorted((a, b) => times.get(b)! - times.get(a)! || 0)
+  const current = sorted.filter((one) => one.isCurrent)
+  const [lead] = current
+  if (!lead) return []
+  const isShown = (one: Entry) => one.isCurrent || (isStop(one) && current.some((other) => mayBeNewer(one, other)))
+  const others = sorted.filter((one) => one !== lead && isShown(one))
+  return [{ lead, others, badges: disagreementsOf(lead, others) }]
+}
+
+/** Return a row for each current drug, with the urgent ones first, and the ended records that no row shows. */
+export function medicinesOf(entries: readonly Entry[]): { rows: MedicineRow[]; ended: Entry[] } {
+  const isUrgent = (row: MedicineRow) => [...row.badges, ...row.lead.badges].some((one) => one.tone === 'danger')
+  const rows = byDrug(entries).flatMap(rowOf)
+  const shown = new Set(rows.flatMap((one) => [one.lead, ...one.others]))
+  return { rows: rows.sort((a, b) => +isUrgent(b) - +isUrgent(a)), ended: entries.filter((one) => !shown.has(one)) }
+}
