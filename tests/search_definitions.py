@@ -10,8 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from xml.etree import ElementTree
 
+from p2pledger.fhir.directory_types import DIRECTORY
+
 TABLES = Path(__file__).parents[1] / "p2pledger" / "gateway" / "search"
-ALSO_SERVED = {"Device", "Task", "Location", "Medication", "Organization", "Practitioner", "PractitionerRole"}
+ALSO_SERVED = {"Device", "Task", *DIRECTORY}
 """The types that the gateway serves although they are not in the Patient compartment."""
 SEARCHABLE = {
     "date": {"date", "dateTime", "instant", "Period", "Timing"},
@@ -19,6 +21,8 @@ SEARCHABLE = {
     "reference": {"Reference", "canonical", "uri"},
 }
 """The alternatives of a choice element that each kind of parameter looks at."""
+MANY_TARGETS = 100
+"""A reference that may have more types than this may have any."""
 NAMESPACE = {"": "http://hl7.org/fhir"}
 
 
@@ -55,7 +59,9 @@ def parameter_rows(folder: Path, served: set[str], choices: dict[str, list[str]]
         for resource in {*parameter["base"]} & {*served, "Resource"} if expression else ():
             only = re.search(rf"\b{resource}\.[\w.]+\.where\(resolve\(\) is (\w+)\)", expression)
             found = [] if name == "phonetic" else paths(expression, resource, kind, choices)
-            yield resource, name, kind, " ".join(found) or "-", only[1] if only else "-"
+            targets = [only[1]] if only else sorted(parameter.get("target", ()))
+            named = "*" if len(targets) > MANY_TARGETS else " ".join(targets)
+            yield resource, name, kind, " ".join(found) or "-", only[1] if only else "-", named or "-"
 
 
 def main(folder: Path) -> None:
@@ -78,7 +84,8 @@ def main(folder: Path) -> None:
         (one, *(" ".join(names[one]).replace("[x]", "") or "-" for names in (summary, mandatory, top)))
         for one in served
     ]
-    write("parameters.tsv", ("type", "name", "kind", "paths", "target"), [*parameter_rows(folder, served, choices)])
+    header = ("type", "name", "kind", "paths", "target", "targets")
+    write("parameters.tsv", header, [*parameter_rows(folder, served, choices)])
     write("elements.tsv", ("type", "summary", "mandatory", "choices"), elements)
 
 

@@ -10,6 +10,8 @@ from p2pledger.client.access_marks import stem_of
 from p2pledger.vault.details_wire import AccessDetail
 
 _VALUE = re.compile(r"(?<=[?&\n])([\w:.-]*=)?[^&\n]*")
+_ID_BEFORE_OPERATION = re.compile(r"(?<=/Patient/)[^/?\s]+(?=/\$)")
+"""A record about several patients is logged for each, whichever of them the request has named in its path."""
 
 
 def latest(details: Iterable[AccessDetail]) -> list[AccessDetail]:
@@ -28,7 +30,7 @@ def for_patient(detail: AccessDetail) -> AccessDetail:
 
 
 def _without_values(request: str) -> str:
-    return _VALUE.sub(lambda found: found[1] or "", request)
+    return _VALUE.sub(lambda found: found[1] or "", _ID_BEFORE_OPERATION.sub("ID", request))
 
 
 def is_write(detail: AccessDetail) -> bool:

@@ -192,8 +192,12 @@ class R4Server:
         query = request.query_params
         if one.resource_type != request.path_params["type"]:
             return False
-        patient = query.get("patient")  # searching the raw bytes first quickly rules out most records
-        return patient is None or (patient.encode() in one.data and patient in subjects_of(one.resource).names)
+        lists = ([local_id(patient) for patient in value.split(",")] for value in query.getlist("patient"))
+        # Searching the raw bytes first quickly rules out most records.
+        return all(
+            any(patient.encode() in one.data and patient in subjects_of(one.resource).names for patient in patients)
+            for patients in lists
+        )
 
     def _note(self, request: Request) -> None:
         self.asked.append(request.url.path.removeprefix(BASE) + (f"?{request.url.query}" if request.url.query else ""))

@@ -201,6 +201,8 @@ class LimitsSection(_Section, frozen=True):
     """Requests in progress at one time from a single caller. Further ones wait their turn, for up to `request_s`."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
     """The most records that the upstream server may return for one search."""
+    patients: Annotated[int, Meta(ge=1, le=100_000)] = 1_000
+    """The most patients whose records one search may find. The consents of each are checked for its first page."""
     listed_records: Annotated[int, Meta(ge=1, le=100_000)] = 499
     """To label a result, visit or order, the gateway lists the patient's records that may refer to it, up to this
     many of each type. Beyond that it searches for references, which misses those in extensions. Raise it if you have

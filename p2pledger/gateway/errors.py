@@ -15,7 +15,10 @@ NO_SCOPE = Fault(
     403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
 )
 NEEDS_PATIENT = Fault(
-    400, "invalid", "This search must name one patient: add patient=ID, or for Patient _id or identifier."
+    400,
+    "invalid",
+    "This search must name one patient: add patient=ID, or for Patient _id or identifier. Vaults and other members "
+    "cannot be searched across patients, and the glass is broken for one patient at a time.",
 )
 NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json and application/fhir+xml are supported.")
 NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")

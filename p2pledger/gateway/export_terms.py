@@ -17,6 +17,8 @@ class ExportCriteria(msgspec.Struct, frozen=True):
     """The searches in `_typeFilter`, each with its type. A record must match one of those for its type, if any."""
     has_ignored: bool = False
     """Whether the client asked for lenient handling, and a parameter or a type was ignored."""
+    until: str | None = None
+    """Only records that have not changed since this time are exported."""
 
     def searches(self, resource_type: str) -> list[tuple[tuple[str, str], ...]]:
         """Return the parameters of the searches that together find the records of this type."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
 from p2pledger import __version__
+from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.gateway.search.definitions import MHD_PARAMETERS, PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
 from p2pledger.moved import names_of
@@ -32,7 +33,6 @@ class ResourceSupport:
     has_conditional_writes: bool = False
 
 
-DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
 _READ_ONLY = ("Group", "Person", "Provenance", "Schedule")
 """Chart types that cannot be written, because they link people or vouch for other records."""
 _ALSO_WRITTEN_UPSTREAM = (
@@ -53,15 +53,24 @@ _US_CORE |= {"race", "ethnicity", "gender-identity"}
 _PATCH_FORMATS = ("application/json-patch+json", "application/fhir+json", "application/fhir+xml")
 _MHD = "https://profiles.ihe.net/ITI/MHD"
 _BULK = "http://hl7.org/fhir/uv/bulkdata"
+_R4_OPERATION = "http://hl7.org/fhir/OperationDefinition"
+TERMINOLOGY: Mapping[str, tuple[str, ...]] = {
+    "CodeSystem": ("lookup", "subsumes", "validate-code"),
+    "ConceptMap": ("translate",),
+    "ValueSet": ("expand", "validate-code"),
+}
+"""The operations that are passed to the upstream server, because they look at no patient's record."""
 _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Patient": {
-        "everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything",
+        "everything": f"{_R4_OPERATION}/Patient-everything",
         "export": "urn:p2pledger:operation:patient-export",
         "accounting": "urn:p2pledger:operation:patient-accounting",
         "summary": "http://hl7.org/fhir/uv/ips/OperationDefinition/summary",
         "ihe-pix": "https://profiles.ihe.net/ITI/PIXm/OperationDefinition/IHE.PIXm.pix",
     },
     "DocumentReference": {"docref": "http://hl7.org/fhir/us/core/OperationDefinition/docref"},
+    "Composition": {"document": f"{_R4_OPERATION}/Composition-document"},
+    "Encounter": {"everything": f"{_R4_OPERATION}/Encounter-everything"},
     "Consent": {"draft": "urn:p2pledger:operation:consent-draft"},
 }
 
@@ -132,7 +141,12 @@ class Interface:
                 types[name] = one
             elif name in listed_types:
                 types[name] = _common(one, listed_types[name], server.get("searchParam", ()))
-        return replace(self, types=types, bundles=BUNDLE_TYPES if "transaction" in codes else ("batch",))
+        operations = {
+            name: _offered(some, listed_types.get(name, {}), server) if name in TERMINOLOGY and listed_types else some
+            for name, some in self.operations.items()
+        }
+        bundles = BUNDLE_TYPES if "transaction" in codes else ("batch",)
+        return replace(self, types=types, bundles=bundles, operations=operations)
 
     def capability_statement(self, base: str, started: str, security: Mapping[str, Any]) -> bytes:
         """Return a CapabilityStatement that lists exactly what works. `security` describes how to get a token."""
@@ -185,7 +199,7 @@ class Interface:
         }
         if one.parameters:
             found["searchParam"] = [{"name": parameter, "type": kind} for parameter, kind in one.parameters.items()]
-        if name in self.operations:
+        if self.operations.get(name):
             found["operation"] = [{"name": each, "definition": at} for each, at in self.operations[name].items()]
         return found
 
@@ -238,6 +252,7 @@ OVERLAY = Interface(
         **_OPERATIONS,
         "Patient": {**_OPERATIONS["Patient"], "export": f"{_BULK}/OperationDefinition/patient-export"},
         "Group": {"export": f"{_BULK}/OperationDefinition/group-export"},
+        **{kind: {name: f"{_R4_OPERATION}/{kind}-{name}" for name in names} for kind, names in TERMINOLOGY.items()},
         "": {"export": f"{_BULK}/OperationDefinition/export"},
     },
     searches_across_charts=True,
@@ -252,7 +267,7 @@ VAULT = Interface(
             _local_parameters(name),
         )
         for name, served in _OVERLAY.items()
-        if name != "Provenance"
+        if name != "Provenance" and (served.source == "chart" or name in CORE_DIRECTORY)
     }
     | {"Binary": _BINARY, **_LEDGER_TYPES},
     bundles=BUNDLE_TYPES,
@@ -298,6 +313,12 @@ def supports_search(statement: Mapping[str, Any], resource_type: str, parameter:
     types = [one for rest in statement.get("rest", ()) for one in rest.get("resource", ())]
     names = [one.get("searchParam") for one in types if one.get("type") == resource_type]
     return not types or any(one is None or parameter in [each.get("name") for each in one] for one in names)
+
+
+def _offered(operations: Mapping[str, str], *described: Mapping[str, Any]) -> Mapping[str, str]:
+    """Return those of these operations that the server lists, for their type or for all."""
+    listed = {str(one.get("name")).lstrip("$") for part in described for one in part.get("operation", ())}
+    return {name: definition for name, definition in operations.items() if name in listed}
 
 
 def _common(

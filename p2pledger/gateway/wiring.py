@@ -356,7 +356,7 @@ def _overlay(
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
-    records, routes = OverlayReader(upstream, authoriser), list[RouteGroup]()
+    records, routes = OverlayReader(upstream, authoriser, limits.patients), list[RouteGroup]()
     if setup.welcome:
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)

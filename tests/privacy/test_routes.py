@@ -9,7 +9,7 @@ from tests.privacy.generators.cases import generate
 from tests.privacy.harness.play import play
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.readers import SERVICE, Caller, Scope
-from tests.privacy.oracle.records import DIRECTORY
+from tests.privacy.oracle.records import DIRECTORY, FURTHER_DIRECTORY
 from tests.privacy.oracle.resource_types import PATIENT_ELEMENTS
 from tests.privacy.oracle.steps import Ask, Case, Store
 
@@ -87,9 +87,13 @@ def test_everything_in_the_capability_statement_has_a_generator(mode):
     (server,) = statement["rest"]
     used = {route.replace("/at/lake", "") for routes in tour.routes.values() for route in routes}
     known = {*PATIENT_ELEMENTS, *DIRECTORY, "Patient", "Binary", "AuditEvent", "Consent", "Subscription"}
+    known.update(FURTHER_DIRECTORY)
     assert len(server["resource"]) > 20
     assert {one["type"] for one in server["resource"]} <= known
     for part in (server, *server["resource"]):
         assert {_INTERACTIONS[one["code"]] for one in part.get("interaction", ())} <= used
         for operation in part.get("operation", ()):
+            if part.get("type") in FURTHER_DIRECTORY:  # These share a route, and return no patient's record.
+                assert "GET /{type}/${operation}" in used
+                continue
             assert any(f"/{part.get('type', '')}" in one and one.endswith(f"/${operation['name']}") for one in used)

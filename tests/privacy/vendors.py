@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from tests.privacy.oracle.known_faults import FAULTS, Fault
+from tests.privacy.oracle.queries import Search
 from tests.privacy.oracle.steps import Case, Join, Step
 
 _ON_DUPLICATE_ONLY = ("duplicate's link", "survivor's number")
@@ -16,13 +17,15 @@ def with_vendor(case: Case, vendor: str) -> Case:
 
 
 def excuses(vendor: str) -> list[Fault]:
-    """Return the known faults, and the one refusal that the manual announces for these vendors."""
+    """Return the known faults, and the refusals that the manual announces for these vendors."""
 
     def is_announced(_judge, finding):
-        is_refused = finding.exchange.status == 400 and "refuses to list all patients" in finding.exchange.text
+        exchange, query = finding.exchange, finding.exchange.query
+        is_list = isinstance(query, Search) and query.patient is None and "refuses this search" in exchange.text
+        is_refused = exchange.status == 400 and (is_list or "refuses to list all patients" in exchange.text)
         return is_refused and finding.property == "nothing missing"
 
-    refusal = Fault("all patients cannot be exported from a server that does not list them", "", explains=is_announced)
+    refusal = Fault("a server that searches only within charts lists no patients", "", explains=is_announced)
     return [*FAULTS, *[refusal] * (vendor in ("epic", "oracle-health"))]
 
 

@@ -7,6 +7,7 @@ from typing import Literal
 from starlette.requests import Request
 from starlette.routing import Route
 
+from p2pledger.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.gateway.api.export_request import (
     NDJSON,
     criteria_in,
@@ -108,7 +109,8 @@ class ExportHandler:
             patients = tuple(named)
         chart = self.interface.chart_types
         every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
-        types = types_in(given, every, chart if level else every, query.caller.scopes, is_lenient=is_lenient)
+        usual = chart if level else [name for name in every if name in chart or name in CORE_DIRECTORY]
+        types = types_in(given, every, usual, query.caller.scopes, is_lenient=is_lenient)
         criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
         url = self.urls.url((*filter(None, [level]), *named, "$export"), in_url)
         order = ExportOrder(query, types, patients, url, criteria)

@@ -22,16 +22,18 @@ PATIENTS_MAX = 50
 Each closed chart counts as a denial, and the chain locks out a reader who has too many.
 """
 NDJSON = ("application/fhir+ndjson", "application/ndjson", "application/x-ndjson", "ndjson")
-_KNOWN = ("_type", "_since", "_typeFilter", "_outputFormat", "patient", "_format")
+_KNOWN = ("_type", "_since", "_until", "_typeFilter", "_outputFormat", "patient", "_format")
 _NO_PARAMETERS = Fault(400, "invalid", "The body is not a Parameters resource.")
 _TOO_MANY = Fault(400, "too-costly", f"An export can name at most {PATIENTS_MAX} patients. Export a Group instead.")
 _UNKNOWN = Fault(
-    400, "not-supported", "An export supports only _type, _since, _typeFilter, patient and NDJSON as _outputFormat."
+    400,
+    "not-supported",
+    "An export supports only _type, _since, _until, _typeFilter, patient and NDJSON as _outputFormat.",
 )
 _UNKNOWN_TYPE = Fault(400, "not-supported", "_type names a type that cannot be exported. See GET metadata.")
-_BAD_SINCE = Fault(400, "invalid", "Give _since once, as an instant such as 2026-03-04T10:00:00Z.")
+_BAD_SINCE = Fault(400, "invalid", "Give _since and _until once each, as an instant such as 2026-03-04T10:00:00Z.")
 _NO_LAST_UPDATED = Fault(
-    400, "not-supported", "_since is not supported, because these records do not say when they changed."
+    400, "not-supported", "_since and _until are not supported, because these records do not say when they changed."
 )
 _BAD_FILTER = Fault(
     400, "not-supported", "Write _typeFilter as Type?parameters, without a patient, _sort, _include or _elements."
@@ -95,19 +97,24 @@ def types_in(
 
 
 def criteria_in(given: _Given, interface: Interface, group: str | None, types: Sequence[str]) -> ExportCriteria:
-    """Return the group, `_since` and `_typeFilter` of a request for which these types are exported."""
-    # Clients often forget to escape the plus sign of a time zone.
-    since = [value.replace(" ", "+") for name, value in given if name == "_since" and value]
-    if len(since) > 1:
-        raise RequestError(_BAD_SINCE)
-    if since and "_lastUpdated" not in interface.types["Patient"].parameters:
-        raise RequestError(_NO_LAST_UPDATED)
-    for value in since:
-        search_range(value)  # Refuses a malformed date.
+    """Return the group, the times and `_typeFilter` of a request for which these types are exported."""
+    since, until = (_instant(given, name, interface) for name in ("_since", "_until"))
     lists = (value for name, value in given if name == "_typeFilter" and value)
     filters = tuple(_filter(interface, one) for value in lists for one in re.split(r",(?=[A-Z][A-Za-z]+\?)", value))
     has_ignored = not _are_known(given) or not _named_types(given) <= {*types}
-    return ExportCriteria(group, next(iter(since), None), filters, has_ignored)
+    return ExportCriteria(group, since, filters, has_ignored, until)
+
+
+def _instant(given: _Given, parameter: str, interface: Interface) -> str | None:
+    # Clients often forget to escape the plus sign of a time zone.
+    values = [value.replace(" ", "+") for name, value in given if name == parameter and value]
+    if len(values) > 1:
+        raise RequestError(_BAD_SINCE)
+    if values and "_lastUpdated" not in interface.types["Patient"].parameters:
+        raise RequestError(_NO_LAST_UPDATED)
+    for value in values:
+        search_range(value)  # Refuses a malformed date.
+    return next(iter(values), None)
 
 
 def _filter(interface: Interface, text: str) -> tuple[str, tuple[tuple[str, str], ...]]:

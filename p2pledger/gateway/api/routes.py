@@ -11,9 +11,11 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.routing import Route
 
+from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
-from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body, read_resource
+from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.record_operations import NO_TYPE_HISTORY, RecordOperations
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.files import binary_reply
 from p2pledger.gateway.api.responses.metadata import (
@@ -36,9 +38,7 @@ from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.requests import require, valid_id
-from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.subsets import subset_in
-from p2pledger.gateway.writes.stored import MALFORMED, parse_resource
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
@@ -84,8 +84,6 @@ class FhirApi:
         routes: dict[str, Handler] = {
             "/metadata": self.metadata,
             "/.well-known/smart-configuration": self.smart_configuration,
-            "/Patient/{id}/$everything": self.everything,
-            **({} if self.consents is None else {"/Patient/{id}/$accounting": self.accounting}),
             "/{type}/{id}/_history/{version}": self.vread,
             "/{type}/{id}/_history": self.history,
             "/{type}/{id}": self.read,
@@ -94,10 +92,15 @@ class FhirApi:
         found = [
             Route(path + where, middleware.wrap(handler, where), methods=["GET"]) for where, handler in routes.items()
         ]
+        if self.consents is not None:
+            accounting, others = "/Patient/{id}/$accounting", RecordOperations(self.reads, self._authenticate)
+            own = Route(path + accounting, middleware.wrap(self.accounting, accounting), methods=["GET"])
+            found = [own, *others.routes(path, middleware), *found, others.compartment_route(path, middleware)]
         posted = "/{type}/_search"
         found.insert(0, Route(path + posted, middleware.wrap(self.search, posted), methods=["POST"]))
-        docref = "/DocumentReference/$docref"
-        found.insert(0, Route(path + docref, middleware.wrap(self.docref, docref), methods=["GET", "POST"]))
+        operations = {"/DocumentReference/$docref": self.docref, "/Patient/{id}/$everything": self.everything}
+        for where, operation in operations.items():
+            found.insert(0, Route(path + where, middleware.wrap(operation, where), methods=["GET", "POST"]))
         found.insert(
             0, Route(path + "/Binary/{id}", middleware.wrap(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"])
         )
@@ -130,6 +133,8 @@ class FhirApi:
     # With a token
 
     async def read(self, request: Request) -> HttpReply:
+        if request.path_params["id"] == "_history":
+            raise RequestError(NO_TYPE_HISTORY)
         kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
         require(self.reads.interface, kind, "read")
         return await self._read_resource(request, kind, identifier)
@@ -177,15 +182,13 @@ class FhirApi:
         pages = await self.reads.pages(await self._authenticate(request, "Patient", "r"))
         if CURSOR in request.query_params:
             return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
-        return page_reply(
-            self.reads.urls, await pages.everything(request.path_params["id"], request.query_params.multi_items())
-        )
+        given = await arguments_of(request)
+        return page_reply(self.reads.urls, await pages.everything(request.path_params["id"], given))
 
     async def docref(self, request: Request) -> HttpReply:
         """Return a patient's documents. A POST carries its arguments in a Parameters resource."""
         pages = await self.reads.pages(await self._authenticate(request, "DocumentReference", "s"))
-        posted = _arguments(await read_resource(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
-        return page_reply(self.reads.urls, await pages.docref([*request.query_params.multi_items(), *posted]))
+        return page_reply(self.reads.urls, await pages.docref(await arguments_of(request)))
 
     async def accounting(self, request: Request) -> HttpReply:
         """Return a document that lists who has accessed a patient's records."""
@@ -289,22 +292,3 @@ class RemoteRoutes:
 async def _form(request: Request) -> list[tuple[str, str]]:
     """Return the parameters in the body of a search by POST."""
     return parse_qsl((await read_body(request, _FORM_BYTES_MAX)).decode(errors="replace"))
-
-
-def _arguments(data: bytes) -> list[tuple[str, str]]:
-    """Return the arguments in a Parameters resource, written as they would be in a URL. Raises RequestError."""
-    found = []
-    for one in values_at(parse_resource(data, "Parameters").resource, ["parameter"]):
-        values = [value for name, value in one.items() if name.startswith("value")] if isinstance(one, dict) else []
-        if len(values) != 1:
-            raise RequestError(MALFORMED)
-        for value in [*values_at(values[0], ["coding"])] or values:
-            if isinstance(value, dict):
-                token = "|".join(str(value[part]) for part in ("system", "code") if part in value)
-                text = value.get("reference") or token
-            else:
-                text = str(value).lower() if isinstance(value, bool) else value
-            if not text:
-                raise RequestError(MALFORMED)
-            found.append((str(one.get("name")), str(text)))
-    return found

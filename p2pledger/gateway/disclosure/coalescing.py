@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 import trio
 
+from p2pledger.gateway.disclosure import rounds
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -81,6 +82,7 @@ class SharedAccesses:
         else:
             first = len(round_.entries)
             round_.entries += wanted.index.entries
+            rounds.leave()
             await round_.decided.wait()
         if round_.failure is not None:
             raise round_.failure

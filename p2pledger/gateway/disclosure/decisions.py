@@ -22,6 +22,7 @@ from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
+from p2pledger.gateway.disclosure import rounds
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalledReader
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -117,6 +118,10 @@ class Decisions:
         return _outcome(requests, [request.should_allow for request in requests], is_journalled=True)
 
     async def _send(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
+        """Submit transactions, together with those for the other patients of a list."""
+        return await rounds.send(signed, partial(self._submit, ledger))
+
+    async def _submit(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
         """Submit transactions, and return outcomes that either come from our own node or are proven."""
         outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
         for place, outcome in enumerate(outcomes):

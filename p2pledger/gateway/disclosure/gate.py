@@ -154,7 +154,7 @@ def _is_covered(scopes: Scopes, result: Result | Unopened) -> bool:
 
 
 def _page(query: RecordQuery, counted: Sequence[C], wanted: Sequence[C], opened: Opened, part: Slice) -> Page:
-    query.trail.grants |= dict.fromkeys((*opened.grants, *(one.grant for one in opened.records)))
+    query.trail.grants |= dict.fromkeys((*opened.grants, *(grant for one in opened.records for grant in one.grants)))
     granted = {one.key: one for one in within_limits(query, opened.records)}
     records = tuple(granted[one.key] for one in wanted if one.key in granted)
     total = len(counted) - (len(wanted) - len(records)) - len(opened.refused)
@@ -178,7 +178,7 @@ async def release(
     """
     trail, records = query.trail, (*page.records, *included)
     for record in records:
-        if record.grant not in trail.grants or record.name not in record.grant.names:
+        if any(grant not in trail.grants or record.name not in grant.names for grant in record.grants):
             raise NotGranted(f"no grant of this request names a record of the type {record.item.resource_type}")
     if len(within_limits(query, records)) < len(records):
         raise NotGranted("a record lies outside the token's scopes or the role's limits")

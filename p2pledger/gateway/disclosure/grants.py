@@ -55,6 +55,8 @@ class Grant:
     """The names of the granted records, in the form that `logged_name` returns."""
     covers_sensitive: bool = False
     """Whether the consents are known to open all of the chart's sensitive records. It depends on no record."""
+    may_name_others: bool = False
+    """Whether the request is not about this patient alone, so that its text is not shown to her."""
 
     def __post_init__(self) -> None:
         if self.basis in (Basis.DECISION, Basis.JOURNAL):
@@ -106,6 +108,13 @@ class GrantedRecord:
     """The directory records that another member has sent with it."""
     referrer: str = ""
     """For a directory record that is shown because another record refers to it: the `Type/id` of that record."""
+    other_grants: tuple[Grant, ...] = ()
+    """For a record about several patients: the grants in the charts of all but the first."""
+
+    @property
+    def grants(self) -> tuple[Grant, ...]:
+        """The grant for each patient whom the record is about."""
+        return self.grant, *self.other_grants
 
     def attach(self, item: ExtractedResource) -> "GrantedRecord":
         """Return a directory record that this record refers to, under this record's grant."""

@@ -84,11 +84,13 @@ class Trail:
         """Durably record an answer for each chart that was opened, even one without records. Raise NOT_RECORDED."""
         names: dict[bytes, dict[str, None]] = {one.pid: {} for one in self.grants if one.pid and one.is_logged_here}
         for record in records:
-            if record.grant.pid and record.grant.is_logged_here:
-                names[record.grant.pid][record.name] = None
-        search, others = truncate(entry.search), entry.may_name_others
+            for grant in record.grants:
+                if grant.pid and grant.is_logged_here:
+                    names[grant.pid][record.name] = None
+        search = truncate(entry.search)
+        among_others = {one.pid for one in self.grants if entry.may_name_others or one.may_name_others}
         details = [
-            replace(self._detail(pid, entry.action, part), search=search, may_name_others=others)
+            replace(self._detail(pid, entry.action, part), search=search, may_name_others=pid in among_others)
             for pid, shown in (names.items() if self.origin is not None else ())
             for part in _parts([*shown])
         ]

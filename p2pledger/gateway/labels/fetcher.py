@@ -13,11 +13,12 @@ from typing import TypeAlias, TypeVar
 import trio
 
 from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_examined
+from p2pledger.fhir.directory_types import DIRECTORY
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
 from p2pledger.gateway.labels.referrers import REFERRERS, Filters, Searches, by_sensitive_code, narrowed
-from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
+from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import any_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
@@ -159,7 +160,7 @@ class Fetcher:
     async def _find_in_chart(self, kind: str, parameter: str, names: Sequence[str]) -> None:
         """Find records by `identifier` or `_id`, in the list of their type if the server has no such search."""
         found, filters = self._lists.get(kind), ((parameter, any_of(names)),)
-        if kind in DIRECTORY or kind == "Substance":
+        if kind in DIRECTORY:
             found = await self._request(partial(self._upstream.search, (kind,), filters))
         elif not isinstance(found, list):
             found = await self._search_chart(kind, filters)

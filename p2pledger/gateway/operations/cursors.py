@@ -38,13 +38,17 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     included: tuple[bytes, ...] = ()
     """Short hashes of the directory records that earlier pages have included."""
     warnings: tuple[str, ...] = ()
-    """The warnings of a merged chart's first page. Later pages repeat them, because they do not ask every source."""
+    """The first page's warnings, if later pages repeat them because they do not look at every source or patient."""
+    joins: tuple[tuple[str, str], ...] = ()
+    """The parameters that look at other records."""
+    has_total: bool = True
+    """Whether the first page has told the total."""
 
     @property
     def self_parameters(self) -> tuple[tuple[str, str], ...]:
         """The parameters that were applied, for the `self` link."""
-        used = (*self.parameters, *self.includes, *self.subset)
-        if self.path[-1] == "$everything":
+        used = (*self.parameters, *self.joins, *self.includes, *self.subset)
+        if self.path[-1] == "$everything" and self.patient is not None:
             return (*(("_since", value.removeprefix("ge")) for _, value in self.parameters), *self.subset)
         if self.patient is None:
             return used

@@ -1,25 +1,30 @@
-"""Resolve `_include` and `_revinclude` for one page of results.
+"""Resolve `_include` and `_revinclude` for one page of results, starting from the records that the page shows."""
 
-Includes are never passed upstream. Each becomes an ordinary search by the same reader, starting from the records that
-the page shows, so consents and scopes apply to included records exactly as they do to any other.
-"""
-
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from p2pledger.fhir.directory_types import EQUIPMENT
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.disclosure import gate
-from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.operations.related import SEARCHES_AT_ONCE, Related, RelatedRecords
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
-from p2pledger.gateway.search.paging import WHOLE, Parameters
-from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
+from p2pledger.gateway.search.paging import Parameters
+from p2pledger.gateway.search.references import Name, name_of, referred_to, targets_in
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.http.errors import RequestError
+from p2pledger.http.errors import Fault, RequestError
+
+ROUNDS_MAX, INCLUDED_MAX = 10, 10_000
+"""How many references `:iterate` follows from a match, and how many records it may bring."""
+_TOO_MANY = Fault(
+    400,
+    "too-costly",
+    f":iterate finds more than {INCLUDED_MAX} records, or goes through more than {ROUNDS_MAX} references. "
+    "Name the references instead of *, or lower _count.",
+)
 
 
 @dataclass(slots=True)
@@ -35,98 +40,91 @@ class IncludedRecords:
     """The included records, by `Type/id`."""
     warnings: list[str] = field(default_factory=list)
 
+    @property
+    def _related(self) -> RelatedRecords:
+        return RelatedRecords(self.interface, self.records, self.query, self.base)
+
     async def add(self, includes: Parameters, matches: Sequence[GrantedRecord], patient: str | None) -> None:
-        """Add what these `_include` and `_revinclude` parameters find for the matches of one patient."""
-        forward = [value for name, value in includes if name == "_include"]
-        wanted = [target for value in forward for one in matches for target in self._targets(value, one.item)]
-        await self.add_by_id(matches, wanted, patient)
-        for value in dict.fromkeys(value for name, value in includes if name == "_revinclude"):
-            source, parameter, *_ = value.split(":")
-            if matches and not self.query.caller.scopes.cover(source, "s"):  # A read scope does not allow listing.
-                self.warnings.append(_not_included(source))
-                continue
-            for some in comma_lists(name_of(one.item) for one in matches):
-                await self._add(source, partial(self._search, source, patient, [(parameter, some)]))
+        """Add what `_include` and `_revinclude` find for the matches of a search for this patient, or for none."""
+        seen, new = {name_of(one.item) for one in matches}, matches
+        for _ in range(ROUNDS_MAX + 1):
+            for chart, records in self._related.by_chart(new, patient).items():
+                await self._add_once(includes, records, chart)
+            new = [one for name, one in self.found.items() if name not in seen]
+            includes = [(name, value) for name, value in includes if name.endswith(":iterate")]
+            if not new or not includes:
+                return
+            if len(self.found) > INCLUDED_MAX:
+                break
+            seen.update(self.found)
+        raise RequestError(_TOO_MANY)
 
     async def add_directory(self, matches: Sequence[GrantedRecord], types: Sequence[str]) -> None:
-        """Add the records of these directory types that the matches refer to anywhere, as `$everything` requires."""
-        targets = (target for one in matches for target in one.item.derived(referred_to, self.base))
-        await self.add_by_id(matches, [target for target in targets if target[0] in types], None)
+        """Add the directory records of these types that the matches refer to anywhere, as `$everything` requires."""
+        targets = {target for one in matches for target in one.item.derived(referred_to, self.base)}
+        targets -= {(one.item.resource_type, one.item.resource.get("id")) for one in matches}
+        await self.add_by_id(matches, [one for one in targets if one[0] in types and one[0] not in EQUIPMENT], None)
+        for kind in (one for one in EQUIPMENT if one in types):
+            self._keep(await self._related.equipment(matches, kind, {name for one, name in targets if one == kind}))
 
-    def _targets(self, include: str, item: ExtractedResource) -> Iterator[tuple[str, str]]:
-        source, name, *only = include.split(":")
-        for key, parameter in PARAMETERS[source].items():
-            if parameter.kind != "reference" or name not in (key, "*"):
-                continue
-            wanted = only[0] if only and only[0] else parameter.target
-            for value in parameter.values(item.resource):
-                address = str(value.get("reference", "") if isinstance(value, dict) else value)
-                target = target_of(address, self.base)
-                if target is not None and wanted in (None, target[0]):
-                    yield target
-                elif self.base is None and address.startswith("urn:uuid:"):  # Vaults keep a Bundle's own references.
-                    yield wanted or "", address.removeprefix("urn:uuid:")
-
-    async def add_by_id(
-        self, referrers: Sequence[GrantedRecord], targets: Sequence[tuple[str, str]], patient: str | None
-    ) -> None:
+    async def add_by_id(self, referrers: Sequence[GrantedRecord], targets: Sequence[Name], patient: str | None) -> None:
         """Add the records with these types and ids, which the referrers refer to. An empty type means any."""
-        sent = {name_of(item): (one, item) for one in referrers for item in one.referenced}
-        ids, attached = defaultdict[str, list[str]](list), list[GrantedRecord]()
-        for resource_type, identifier in sorted(set(targets)):
-            if (pair := sent.get(f"{resource_type}/{identifier}")) is not None and self._types(resource_type):
-                attached.append(pair[0].attach(pair[1]))
+        self._keep(await self._related.targets(referrers, targets, patient))
+
+    async def _add_once(self, includes: Parameters, records: Sequence[GrantedRecord], patient: str | None) -> None:
+        forward = [value for name, value in includes if name.startswith("_include")]
+        targets = [target for value in forward for one in records for target in self._targets(value, one.item)]
+        await self.add_by_id(records, [one for one in targets if "/".join(one) not in self.found], patient)
+        for value in dict.fromkeys(value for name, value in includes if name.startswith("_revinclude")):
+            source, name, only, *_ = (*value.split(":"), "", "")
+            some = [one for one in records if only in ("", one.item.resource_type)]
+            if name in ("", "*"):
+                await self._add_all_referrers(source, some, patient)
             else:
-                ids[resource_type].append(identifier)
-        self._keep(gate.select_granted(self.query, attached))
-        for kind, wanted in ids.items():
-            if self._is_directory(kind):
-                await self._add(kind, partial(self.records.referenced, self.query, referrers, kind, wanted))
-            elif kind != "Patient":
-                for some in comma_lists(wanted):
-                    await self._add(kind, partial(self._search, kind, patient, [("_id", some)]))
-            elif patient in wanted:
-                await self._add(kind, partial(self._search, kind, patient, []))
+                self._keep(await self._related.referrers(some, source, name, patient))
 
-    async def _add(self, resource_type: str, search: Callable[[], Awaitable[Page | None]]) -> None:
-        """Add the results of one search, or a warning if it is not possible."""
-        try:
-            page = await search() if self._types(resource_type) else None
-        except RequestError as failure:
-            if failure.fault.status not in (403, 404):
-                raise
-            page = None
-        if page is None:
-            self.warnings.append(_not_included(resource_type))
-        else:
-            self._keep(page)
+    async def _add_all_referrers(self, source: str, records: Sequence[GrantedRecord], patient: str | None) -> None:
+        """Try every reference of one type, or of all. Those that cannot be searched get one warning together."""
 
-    def _keep(self, page: Page) -> None:
-        found = {name_of(one.item): one for one in page.records}
+        async def search(kind: str, name: str) -> Related:
+            try:
+                return await self._related.referrers(records, kind, name, patient)
+            except RequestError as failure:
+                if failure.fault.status != 400 or failure.fault.issue == "too-costly":
+                    raise
+                return Related(skipped=[kind])
+
+        steps = [
+            partial(search, kind, name)
+            for kind, served in self.interface.types.items()
+            if source in ("*", kind)
+            and served.source in ("chart", "directory")
+            and "search-type" in served.interactions
+            for name in _widest_references(kind, served.parameters.keys() & PARAMETERS[kind].keys())
+        ]
+        found = Related.of(*await gather(steps, SEARCHES_AT_ONCE))
+        self._keep(Related(found.records, found.warnings, [source.strip("*")] * bool(found.skipped)))
+
+    def _targets(self, include: str, item: ExtractedResource) -> Iterator[Name]:
+        source, name, only, *_ = (*include.split(":"), "", "")
+        for key, parameter in PARAMETERS.get(item.resource_type, {}).items():
+            if source in ("*", item.resource_type) and name in (key, "*", "") and parameter.kind == "reference":
+                found = targets_in(item, parameter, self.base)
+                yield from ((kind or only, target) for kind, target in found if not only or kind in ("", only))
+
+    def _keep(self, related: Related) -> None:
+        found = {name_of(one.item): one for one in related.records}
         # A vault can hold two systems' records. If they use one id for different drugs, no name is safer than either.
-        drugs = (one.item for one in page.records if one.item.resource_type == "Medication")
+        drugs = (one.item for one in related.records if one.item.resource_type == "Medication")
         ambiguous = {name_of(one) for one in drugs if one.data != found[name_of(one)].item.data}
         self.found |= {name: one for name, one in found.items() if name not in ambiguous}
-        self.warnings += [_not_included("Medication")] if ambiguous else []
-        self.warnings += page.warnings
-
-    async def _search(self, resource_type: str, patient: str | None, parameters: Parameters) -> Page | None:
-        types = self._types(resource_type)
-        if self._is_directory(resource_type):
-            return await self.records.search_directory(self.query, resource_type, parameters, WHOLE)
-        if patient is not None and types[0] in self.interface.chart_types:
-            return await self.records.search(self.query, types, patient, parameters, WHOLE)
-        return None
-
-    def _types(self, resource_type: str) -> list[str]:
-        """Return this type, or every chart type if it is empty, as far as the token covers them."""
-        named = (resource_type,) if resource_type else self.interface.chart_types
-        return [one for one in named if self.query.caller.scopes.show_type(one)]
-
-    def _is_directory(self, resource_type: str) -> bool:
-        served = self.interface.types.get(resource_type)
-        return served is not None and served.source == "directory"
+        skipped = [*related.skipped, *["Medication"] * bool(ambiguous)]
+        self.warnings += related.warnings
+        self.warnings += (f"{kind or 'Some'} records cannot be included for you here." for kind in skipped)
 
 
-def _not_included(resource_type: str) -> str:
-    return f"{resource_type or 'Some'} records cannot be included for you here."
+def _widest_references(resource_type: str, names: set[str]) -> list[str]:
+    """Return a type's reference parameters, without those that cover only some targets of another's elements."""
+    references = {name: one for name in sorted(names) if (one := PARAMETERS[resource_type][name]).kind == "reference"}
+    whole = {one.paths for one in references.values() if one.target is None}
+    return [name for name, one in references.items() if one.target is None or one.paths not in whole]

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
+from p2pledger.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
@@ -27,7 +28,7 @@ from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import DIRECTORY, OVERLAY, SHARED_TYPES, Interface
+from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES, Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported, valid_id
 from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.search.ranking import Ranking
@@ -297,7 +298,7 @@ class MemberRequests:
         """Return the directory records that a page refers to."""
         targets = {target for item in page.items for target in referred_to(item, self.upstream.base)}
         directory, found = DirectoryRecords(self.upstream, self.labeller), list[GrantedRecord]()
-        for kind in DIRECTORY:
+        for kind in CORE_DIRECTORY:
             referenced = await directory.referenced(
                 query, page.records, kind, {name for one, name in targets if one == kind}
             )

@@ -1,7 +1,7 @@
 """Carry out the operations that read records. Each ends at the gate, and returns what the gate has released."""
 
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,14 +12,17 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.operations.cursors import Cursors
+from p2pledger.gateway.operations.includes import IncludedRecords
+from p2pledger.gateway.operations.record_graphs import around_composition
 from p2pledger.gateway.operations.search import SearchPages
 from p2pledger.gateway.operations.summary import ReleasedSummary, SummaryRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.page_orders import PageOrders
-from p2pledger.gateway.search.paging import WHOLE
+from p2pledger.gateway.search.paging import WHOLE, Parameters
 from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid
+from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
@@ -58,6 +61,18 @@ class Reads:
         """Collect an International Patient Summary, whose author is the organisation with this name."""
         records = SummaryRecords(self.interface, self.records, query, patient, self.urls.upstream)
         return await records.collect(custodian_reference(self.directory.custodian.organisation, organisation))
+
+    async def document(self, query: RecordQuery, composition: str) -> Released:
+        """Collect a Composition and the records that make up its document."""
+        included = IncludedRecords(await self.offered(), self.records, query, self.urls.upstream)
+        return await gate.release(query, LogEntry("operation"), await around_composition(included, composition))
+
+    async def terminology(self, query: RecordQuery, path: Sequence[str], arguments: Parameters) -> Released:
+        """Pass an operation on a value set, a code system or a concept map to the upstream server."""
+        source = upstream_source(self.records)
+        assert source is not None, "only the interface of overlay mode has these operations"
+        result = await source.terminology(query, path, arguments)
+        return await gate.release_document(query, LogEntry("operation"), Grant(Basis.PUBLIC), result)
 
     async def accounting(self, query: RecordQuery, patient: str) -> Released:
         """Report who has accessed a patient's records, in HTML."""

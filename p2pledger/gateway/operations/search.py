@@ -1,6 +1,6 @@
 """Answer requests whose result is a paged Bundle: searches, history, `$everything` and `$docref`."""
 
-from collections import defaultdict
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from dataclasses import replace as replace_field
@@ -8,7 +8,9 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from p2pledger.fhir.directory_types import EQUIPMENT
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.chained_parameters import is_join, joins_in, sort_keys_in
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -17,10 +19,14 @@ from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE
 from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
+from p2pledger.gateway.operations.joins import JoinedSearch
+from p2pledger.gateway.operations.record_graphs import around_encounter
+from p2pledger.gateway.operations.related import RelatedRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import NOBODY, count_in, parse, types_of, unsupported
+from p2pledger.gateway.requests import NOBODY, count_in, offset_in, parse, types_of, unsupported
 from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
 from p2pledger.gateway.search.paging import Parameters, Slice
@@ -45,8 +51,11 @@ _NO_LAST_UPDATED = Fault(
 _TOO_MANY_TO_COUNT = Fault(
     400, "too-costly", "More than 50 patients match, and they are not counted. Narrow the search."
 )
-
-
+_ALL_DATES = (
+    "start and end were not applied, so the answer has the records of all dates. To limit it, search each type by date."
+)
+"""Care dates are not defined for most types, and an old allergy or diagnosis still bears on the care of any period."""
+_ABOUT_THE_PAGE = ("_count", "_offset", "_elements", "_summary")
 _WARNINGS_MAX = 1_000
 """How many characters of warnings a page link carries."""
 _SEE_FIRST_PAGE = "Records may be missing. The first page says why."
@@ -83,18 +92,22 @@ class SearchPages:
     async def search(self, resource_type: str, given: Parameters, *, is_strict: bool) -> ReleasedPage:
         """Return the first page of a search."""
         relative = [(name, self._relative(resource_type, name, value)) for name, value in given]
-        search = parse(self.interface, resource_type, relative, is_strict=is_strict, patient=self.query.caller.patient)
+        in_token = self.query.caller.patient
+        search = parse(
+            self.interface, resource_type, relative, is_strict=is_strict, patient=in_token, allows_joins=True
+        )
         patient = search.patient
         if search.identifier is not None:
             named = await self.records.resolve_identifier(self.query, search.identifier)
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
-        first = replace(first, includes=search.includes, subset=search.subset)
+        first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
         return replace_field(await self._page(first), has_ignored=bool(search.ignored))
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's whole chart, as far as the reader may see it."""
-        _require_only(given, ("_type", "_since", "_count", "_elements", "_summary"))
+        _require_only(given, ("_type", "_since", "start", "end", *_ABOUT_THE_PAGE))
+        care_dates = [search_range(value) for name, value in given if name in ("start", "end") and value]
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]
         named = {one for name, value in given if name == "_type" for one in value.split(",")}
         # Here a Consent is an advance directive in the chart. A search for Consent finds those on the ledger instead.
@@ -108,7 +121,19 @@ class SearchPages:
             raise RequestError(NO_SCOPE)
         since = tuple(("_lastUpdated", f"ge{value.replace(' ', '+')}") for value in _since(given))
         first = self._first(("Patient", patient, "$everything"), types, patient, since, count_in(given))
-        return await self._page(replace(first, subset=subset_in(given), directory=shared))
+        shared += tuple(one for one in EQUIPMENT if directory and one in types)
+        first = replace(first, subset=subset_in(given), directory=shared, start=offset_in(given))
+        return await self._page(replace(first, warnings=(_ALL_DATES,) if care_dates else ()))
+
+    async def encounter(self, identifier: str, given: Parameters) -> ReleasedPage:
+        """Return the first page of everything that belongs to an encounter, as far as the reader may see it."""
+        _require_only(given, ("_type", *_ABOUT_THE_PAGE))
+        named = tuple(dict.fromkeys(one for name, value in given if name == "_type" for one in value.split(",")))
+        if not all(one in self.interface.types for one in named):
+            raise RequestError(_UNKNOWN_TYPE)
+        types = tuple(("_type", one) for one in named)
+        first = self._first(("Encounter", identifier, "$everything"), ("Encounter",), None, types, count_in(given))
+        return await self._page(replace(first, subset=subset_in(given), start=offset_in(given)))
 
     async def docref(self, given: Parameters) -> ReleasedPage:
         """Answer US Core's `$docref` from stored documents: those about care in a period, or else the current ones."""
@@ -123,10 +148,10 @@ class SearchPages:
 
     async def history(self, resource_type: str, identifier: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a record's versions."""
-        _require_only(given, ("_since", "_count", "_elements", "_summary"))
+        _require_only(given, ("_since", *_ABOUT_THE_PAGE))
         since = tuple(("_since", value) for value in _since(given))
         first = self._first((resource_type, identifier, "_history"), (resource_type,), None, since, count_in(given))
-        return await self._page(replace(first, subset=subset_in(given)))
+        return await self._page(replace(first, subset=subset_in(given), start=offset_in(given)))
 
     async def next_page(self, sealed: str) -> ReleasedPage:
         """Return the page that a `next` link names."""
@@ -140,6 +165,8 @@ class SearchPages:
         """Remove the gateway's own base URL from a reference, since the upstream server does not know it."""
         served = self.interface.types.get(resource_type)
         is_reference = served is not None and served.parameters.get(name.partition(":")[0]) == "reference"
+        if is_join(name):
+            return re.sub(rf"{re.escape(self.urls.base)}/(?=[A-Z][A-Za-z]+/[\w.-]+(,|$))", "", value)
         return value.replace(f"{self.urls.base}/", "") if is_reference else value
 
     def _covered(self, types: Sequence[str]) -> tuple[str, ...]:
@@ -152,23 +179,26 @@ class SearchPages:
         return PageCursor(path, types, patient, tuple(parameters), count, self.query.caller.subject, ends_s)
 
     async def _page(self, cursor: PageCursor) -> ReleasedPage:
-        order = self.orders.get(cursor.order)
+        order, is_first = self.orders.get(cursor.order), not cursor.order
         page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
         has_more = cursor.count > 0 and cursor.start + cursor.count < page.total
+        page = page.with_warnings(cursor.warnings)
         if order is not None:
-            page = page.with_warnings(cursor.warnings)
+            page = replace_field(page, may_tell_total=cursor.has_total)
         else:
             key = fingerprint(page.order, page.total)
             if cursor.order not in (b"", key):
                 raise RequestError(_CHANGED)
             self.orders.keep(key, page.order if has_more else ())
-            cursor = replace(cursor, order=key, warnings=_for_later_pages(page))
+            repeated = _for_later_pages(page) or cursor.warnings
+            cursor = replace(cursor, order=key, warnings=repeated, has_total=page.may_tell_total)
         page = page if cursor.count else replace_field(page, records=())
-        included = await self._included(cursor, page.records)
+        included = await self._included(cursor, page.records, is_first=is_first)
         new = [one for one in included.found.values() if _name_hash(one.item) not in cursor.included]
         marks = (*cursor.included, *(_name_hash(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
         following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
-        own = self.urls.url(cursor.path, cursor.self_parameters)
+        offset = [("_offset", str(cursor.start))] if is_first and cursor.start else []
+        own = self.urls.url(cursor.path, [*cursor.self_parameters, *offset])
         entry = LogEntry(_action(cursor), own, may_name_others=_is_across_charts(cursor))
         released = await gate.release(self.query, entry, page.with_warnings(included.warnings), new)
         if released.total is None and not cursor.count:
@@ -186,6 +216,11 @@ class SearchPages:
         resource_type = cursor.types[0]
         if cursor.path[-1] == "_history":
             return await self._versions(cursor, part)
+        if (cursor.path[0], cursor.path[-1]) == ("Encounter", "$everything"):
+            named = [value for _, value in cursor.parameters]
+            return await around_encounter(self._no_includes(), cursor.path[1], named, part)
+        if cursor.joins:
+            return await self._joined(cursor, part)
         served = self.interface.types.get(resource_type)
         if served is not None and served.source == "ledger" and cursor.path[-1] != "$everything":
             if cursor.patient is None:
@@ -203,6 +238,15 @@ class SearchPages:
         page = part if cursor.count else Slice(0, 0)  # A bare total shows no record.
         return await self.records.across_charts(self.query, resource_type, cursor.parameters, page)
 
+    async def _joined(self, cursor: PageCursor, part: Slice) -> Page:
+        kind, related = cursor.types[0], RelatedRecords(self.interface, self.records, self.query, self.urls.upstream)
+        filters, sort = (
+            tuple(x for x in cursor.parameters if (x[0] == "_sort") == is_sort) for is_sort in (False, True)
+        )
+        criteria = Criteria(kind, filters, joins_in(self.interface, kind, cursor.joins))
+        keys = sort_keys_in(self.interface, kind, cursor.joins)
+        return await JoinedSearch(related, cursor.patient).page(criteria, sort, keys, part)
+
     async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
         page = await self.records.history(self.query, *cursor.path[:2])
         if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in page.items):
@@ -214,13 +258,18 @@ class SearchPages:
         ]
         return gate.select_granted(self.query, versions, part)
 
-    async def _included(self, cursor: PageCursor, matches: Sequence[GrantedRecord]) -> IncludedRecords:
-        included = IncludedRecords(self.interface, self.records, self.query, self.urls.upstream)
-        by_patient = defaultdict[str | None, list[GrantedRecord]](list)
-        for record in matches if cursor.includes else ():
-            by_patient[record.patient].append(record)  # A record may belong to a merged duplicate.
-        for patient, records in by_patient.items():
-            await included.add(cursor.includes, records, patient)
+    def _no_includes(self) -> IncludedRecords:
+        return IncludedRecords(self.interface, self.records, self.query, self.urls.upstream)
+
+    async def _included(
+        self, cursor: PageCursor, matches: Sequence[GrantedRecord], *, is_first: bool
+    ) -> IncludedRecords:
+        included = self._no_includes()
+        if cursor.includes and matches:
+            await included.add(cursor.includes, matches, cursor.patient)
+        is_chart = cursor.path[-1] == "$everything" and is_first and cursor.count > 0
+        if is_chart and cursor.patient is not None and "Patient" not in cursor.types and self._covered(["Patient"]):
+            await included.add_by_id(matches, [("Patient", cursor.patient)], cursor.patient)  # R4 always returns it.
         if cursor.directory:
             await included.add_directory(matches, cursor.directory)
         for record in matches if included.found else ():
@@ -235,7 +284,7 @@ def _action(cursor: PageCursor) -> Action:
 
 
 def _is_across_charts(cursor: PageCursor) -> bool:
-    return cursor.patient is None and cursor.path[-1] != "_history"
+    return cursor.patient is None and len(cursor.path) == 1
 
 
 def _require_only(given: Parameters, known: Sequence[str]) -> None:
@@ -256,6 +305,6 @@ def _name_hash(item: ExtractedResource) -> bytes:
 
 
 def _for_later_pages(page: Page) -> tuple[str, ...]:
-    if not page.is_merged:
+    if not page.is_merged and not page.spans_charts:
         return ()
     return page.warnings if sum(map(len, page.warnings)) <= _WARNINGS_MAX else (_SEE_FIRST_PAGE,)

@@ -16,6 +16,12 @@ _PATIENT_PARAMETERS = {
     "SupplyRequest": "subject",
 }
 """The types for which R4 defines no `patient` parameter, with the parameter that does the same job."""
+_MODIFIERS = {
+    "token": ("not", "text", "in", "not-in", "above", "below", "of-type"),
+    "string": ("exact", "contains"),
+    "reference": ("identifier",),
+    "uri": ("above", "below"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +34,19 @@ class SearchParameter:
     """The JSON elements that it looks at. Empty if its definition needs more of FHIRPath than navigation."""
     target: str | None
     """The only type of resource that counts, if the parameter covers just some of an element's references."""
+    targets: tuple[str, ...] = ()
+    """The types that a reference may have. Empty if it may have any."""
     extension: str | None = field(default=None, kw_only=True)
     """The URL of the only extension that counts, if the paths lead into one."""
+
+    @property
+    def is_canonical(self) -> bool:
+        """Whether its references are the URLs of forms, plans or the like."""
+        return any(path.endswith(("Canonical", "questionnaire")) for path in self.paths)
+
+    def may_refer_to(self, resource_type: str) -> bool:
+        """Return whether this is a reference that the gateway can follow, and that may have this type."""
+        return self.kind == "reference" and bool(self.paths) and (not self.targets or resource_type in self.targets)
 
     def values(self, resource: Mapping[str, Any]) -> list[Any]:
         """Return every value that the resource has in this parameter's elements."""
@@ -63,6 +80,23 @@ def patient_filter(resource_type: str, patient: str) -> tuple[str, str]:
     return name, patient if name in ("_id", "patient") else f"Patient/{patient}"
 
 
+def as_filter(resource_type: str, name: str, value: str) -> tuple[str, str]:
+    """Return a filter as it is, unless it is `patient` for a type that calls that parameter otherwise."""
+    plain, colon, modifier = name.partition(":")
+    if plain != "patient" or resource_type not in _PATIENT_PARAMETERS:
+        return name, value
+    if modifier in ("", "Patient"):
+        value = ",".join(one if "/" in one else f"Patient/{one}" for one in value.split(","))
+    return _PATIENT_PARAMETERS[resource_type] + colon + modifier, value
+
+
+def has_valid_modifier(name: str, kind: str) -> bool:
+    """Return whether a parameter of this FHIR type has no modifier, or one that looks only at the record itself."""
+    _, colon, modifier = name.partition(":")
+    is_type = kind == "reference" and modifier in PARAMETERS
+    return not colon or is_type or modifier in ("missing", *_MODIFIERS.get(kind, ()))
+
+
 def _rows(name: str) -> list[list[str]]:
     lines = (files("p2pledger.gateway.search") / name).read_text("utf-8").splitlines()[1:]
     return [["" if cell == "-" else cell for cell in line.split("\t")] for line in lines]
@@ -81,8 +115,9 @@ MHD_PARAMETERS: Mapping[str, Mapping[str, SearchParameter]] = {
 
 def _parameters() -> dict[str, dict[str, SearchParameter]]:
     found: dict[str, dict[str, SearchParameter]] = {}
-    for resource_type, name, kind, paths, target in _rows("parameters.tsv"):
-        found.setdefault(resource_type, {})[name] = SearchParameter(kind, tuple(paths.split()), target or None)
+    for resource_type, name, kind, paths, target, targets in _rows("parameters.tsv"):
+        parameter = SearchParameter(kind, tuple(paths.split()), target or None, tuple(targets.strip("*").split()))
+        found.setdefault(resource_type, {})[name] = parameter
     common = found.pop("Resource")
     return {
         resource_type: {**common, **own, **MHD_PARAMETERS.get(resource_type, {})}

@@ -65,11 +65,17 @@ class LocalSearch:
         """Return the matching records in order. Those without a value for a sort key come last."""
         found = [one for one in records if all(matches(resource_of(one)) for matches in self.filters)]
         for parameter, is_descending in reversed(self.sort_keys):
-            keyed = [(sort_values(parameter, resource_of(one)), one) for one in found]
-            ranked = [((max if is_descending else min)(values), one) for values, one in keyed if values]
-            ranked.sort(key=lambda pair: pair[0], reverse=is_descending)
-            found = [one for _, one in ranked] + [one for values, one in keyed if not values]
+            values = [sort_values(parameter, resource_of(one)) for one in found]
+            found = sorted_by(found, values, is_descending=is_descending)
         return found
+
+
+def sorted_by(records: Sequence[T], values: Sequence[Sequence[Any]], *, is_descending: bool) -> list[T]:
+    """Sort records, given the values of each for one key. Equal ones stay in order, and those without come last."""
+    keyed = [*zip(values, records, strict=True)]
+    ranked = [((max if is_descending else min)(some), one) for some, one in keyed if some]
+    ranked.sort(key=lambda pair: pair[0], reverse=is_descending)
+    return [one for _, one in ranked] + [one for some, one in keyed if not some]
 
 
 def can_evaluate(parameter: SearchParameter) -> bool:

@@ -1,12 +1,15 @@
-"""Serve the upstream server's directory: the medications, people and places that belong to no patient's chart.
+"""Serve the upstream server's directory: the people, places, equipment, forms and codes that belong to no chart.
 
 Most of these records are public. One that has a security label, or contains a patient's record, has no consent and no
 log of its own. It is therefore shown only because a patient's visible record refers to it, under that record's grant.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from p2pledger.fhir.code_tables import tag_labels
+from p2pledger.fhir.directory_types import DIRECTORY
+from p2pledger.fhir.sensitivity import has_only_unknown_labels
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
@@ -16,13 +19,16 @@ from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.labels.lookup import LOOKUP_FAILED, Labeller
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.gateway.search.references import comma_lists, name_of, referred_to
-from p2pledger.gateway.upstream.charts import read_if_exists
+from p2pledger.gateway.search.references import comma_lists, filters_for, name_of, referred_to
+from p2pledger.gateway.upstream.charts import place, read_if_exists, search_type
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.http.errors import RequestError
 
 _PRESCRIPTIONS = ("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration")
 UNKNOWN_LABELS = "Some results are withheld, because they have security labels that the gateway does not know."
+_PARTS = ("DeviceMetric", "Slot")
+"""The directory types that count as labelled if they are part of a patient's device or schedule."""
 _PUBLIC = Grant(Basis.PUBLIC)
 
 
@@ -43,39 +49,61 @@ class DirectoryRecords:
     labeller: Labeller
 
     async def split_by_label(self, found: UpstreamResult) -> DirectoryResults:
-        """Split the results into public and labelled records."""
-        marked = await self.labeller.are_marked(found.items)
+        """Split the results into public and labelled records, and leave out those that belong to a chart."""
+        doubtful = [one for one in found.items if one.resource_type not in DIRECTORY or one.resource_type in _PARTS]
+        placed = await place(self.upstream, doubtful)
+        unowned, personal = {*map(id, placed.in_directory)}, {id(one.item) for one in placed.in_charts}
+        items = [one for one in found.items if one.resource_type in DIRECTORY or id(one) in unowned]
+        results = await self.split_unowned([one for one in items if id(one) not in personal])
+        labelled = [*results.labelled, *(one for one in items if id(one) in personal)]
+        return DirectoryResults(results.public, labelled, (*found.warnings, *results.warnings))
+
+    async def split_unowned(self, items: Sequence[ExtractedResource]) -> DirectoryResults:
+        """Split records that are known to be in no chart into public and labelled ones."""
+        marked = await self.labeller.are_marked(items)
         public, labelled = list[ExtractedResource](), list[ExtractedResource]()
-        for item, is_marked in zip(found.items, marked, strict=True):
+        for item, is_marked in zip(items, marked, strict=True):
             (public if is_marked is False and not self.upstream.owners(item) else labelled).append(item)
-        warnings = (*found.warnings, *([LOOKUP_FAILED] if None in marked else []))
-        return DirectoryResults(_PUBLIC.for_records(public), labelled, warnings)
+        return DirectoryResults(_PUBLIC.for_records(public), labelled, [LOOKUP_FAILED] if None in marked else [])
+
+    def unknown_labels(self, hidden: Iterable[ExtractedResource]) -> list[str]:
+        """Return a warning if one of these records is left out only for labels that nobody has classified."""
+        tags = tag_labels(self.labeller.policy.tables)
+        return [UNKNOWN_LABELS] if any(has_only_unknown_labels(one.resource, tags) for one in hidden) else []
 
     async def search(self, resource_type: str, parameters: Parameters) -> DirectoryResults:
         """Search the directory."""
-        found = await self.upstream.find((resource_type,), parameters)
-        if any(item.resource_type != resource_type for item in found.items):
-            raise RequestError(WRONG_PATIENT)
-        return await self.split_by_label(found)
+        return await self.split_by_label(await search_type(self.upstream, resource_type, parameters))
 
     async def read(self, *path: str) -> DirectoryResults:
         """Read a record or one of its versions. An old version also has the labels of the current one."""
         item = await self.upstream.read(*path)
         if item.resource_type != path[0]:
             raise RequestError(WRONG_PATIENT)
-        current = await read_if_exists(self.upstream, "/".join(path[:2])) if len(path) > 2 else []
-        found = await self.split_by_label(UpstreamResult([item, *current]))
+        return await self.versions([item], is_current=len(path) == 2)
+
+    async def versions(self, items: Sequence[ExtractedResource], *, is_current: bool) -> DirectoryResults:
+        """Return the versions of one record: public if all are, and none if one of them is in a chart."""
+        current = [] if is_current else await read_if_exists(self.upstream, name_of(items[0]))
+        found = await self.split_by_label(UpstreamResult([*items, *current]))
         if found.warnings:
             raise RequestError(NO_UPSTREAM, "the labelling program has failed")
-        return DirectoryResults((), [item], ()) if found.labelled else replace(found, public=found.public[:1])
+        if len(found.public) + len(found.labelled) < len(items) + len(current):
+            return DirectoryResults((), (), ())
+        return DirectoryResults((), items, ()) if found.labelled else replace(found, public=found.public[: len(items)])
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
-        """Return the records with these ids that are public, or that one of the patient's records refers to."""
+        """Return the matching records with these ids that are public, or that a patient's record refers to."""
         records, warnings = list[GrantedRecord](), list[str]()
         for some in comma_lists(ids):
-            found = await self.search(resource_type, [("_id", some)])
+            found = await self.search(resource_type, [("_id", some), *filters])
             records += (*found.public, *self.attach_to_referrers(referrers, found.labelled))
             warnings += found.warnings
         wanted = [one for one in records if one.item.resource.get("id") in ids]  # The server might ignore `_id`.
@@ -100,6 +128,19 @@ class DirectoryRecords:
         Only a Medication passes its labels on to the records that refer to it.
         """
         return self.upstream.owners(item) <= ({referrer.patient} if item.resource_type == "Medication" else set())
+
+    async def operation(self, path: Sequence[str], arguments: Parameters) -> ExtractedResource:
+        """Run a terminology operation. One that names or returns a labelled record is answered with NOT_FOUND."""
+        named = [await self.read(*path[:2])] if len(path) > 2 else []
+        for url in (value for name, value in arguments if name == "url" or (name, path[0]) == ("system", "CodeSystem")):
+            named.append(await self.search(path[0], filters_for([url])))
+        result = await self.upstream.operation(path, arguments)
+        named.append(await self.split_unowned([result]))
+        if result.resource_type not in ("Parameters", "ValueSet") or any(failures_among(x.warnings) for x in named):
+            raise RequestError(NO_UPSTREAM)
+        if any(one.labelled for one in named):
+            raise RequestError(NOT_FOUND)
+        return result
 
     async def prescriptions(self, item: ExtractedResource) -> list[ExtractedResource]:
         """Return some records that refer to a Medication, if the server can search for them without a patient."""

@@ -59,6 +59,8 @@ class ExportTask:
     """Receives the time at which a search ran, in milliseconds by the clock that timestamps the records."""
     labelled: set[tuple[str, str]] = field(default_factory=set)
     """The labelled directory records that have yet to be written beside a record that refers to them."""
+    shared: set[str] = field(default_factory=set)
+    """The records about several patients that have been written with one of them."""
 
     async def add(self, patient: str, page: Page, included: Sequence[GrantedRecord] = ()) -> None:
         """Log one patient's records, and write them into the export."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 import trio
 
+from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
@@ -19,13 +20,15 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
-from p2pledger.gateway.r4 import DIRECTORY
 from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import addresses_in, name_of, target_of
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
+from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
 
 
@@ -65,7 +68,7 @@ class MergedReader:
     async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Search our own records. Other sources can only be asked about one patient, which the answer says."""
         shown = await self.own.records.across_charts(query, resource_type, parameters, part)
-        return shown if resource_type == "Patient" else self._with_skipped_sources(shown, "the search names no patient")
+        return shown if resource_type == "Patient" else self.with_skipped_sources(shown)
 
     async def search_directory(
         self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
@@ -78,13 +81,22 @@ class MergedReader:
         return gate.select_granted(query, [*ours.records, *theirs], part).with_warnings(ours.warnings)
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
         """Return the directory records with these ids, whichever source has them."""
         own = [one for one in ids if self._source_of(one) is None]
-        ours = await self.own.records.referenced(query, referrers, resource_type, own)
+        ours = await self.own.records.referenced(query, referrers, resource_type, own, filters)
         theirs = await self._other_directories(query, resource_type, [("_id", ",".join(ids))])
-        return gate.select_granted(query, [*ours.records, *theirs]).with_warnings(ours.warnings)
+        if theirs and filters:
+            theirs = LocalSearch.of(resource_type, filters).results(theirs, lambda one: one.item.resource)
+        is_cut = len(own) < len(ids) and resource_type in DIRECTORY and resource_type not in CORE_DIRECTORY
+        warnings = (*ours.warnings, *[f"{resource_type} records of other sources are not included."] * is_cut)
+        return gate.select_granted(query, [*ours.records, *theirs]).with_warnings(warnings)
 
     async def search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
@@ -99,7 +111,7 @@ class MergedReader:
         ranking = Ranking.of(resource_types[0], ",".join(value for name, value in parameters if name == "_sort"))
         if ranking is None:
             shown = await ours.search(query, resource_types, patient, parameters, part)
-            return self._with_skipped_sources(shown, "several sources cannot be sorted in this way")
+            return self.with_skipped_sources(shown, "several sources cannot be sorted in this way")
         search = ChartSearch(query, resource_types, patient, parameters)
         if part.order is None:
             return await self._first_page(search, ranking, part)
@@ -125,7 +137,7 @@ class MergedReader:
         self._remember(search, page.records)
         return page.with_warnings(text for one in answers for text in one.warnings)
 
-    def _with_skipped_sources(self, page: Page, why: str) -> Page:
+    def with_skipped_sources(self, page: Page, why: str = "the search names no patient") -> Page:
         """Return our own results with a warning that names the sources that were not searched."""
         return page.with_warnings(f"Records of {one.title} are not included, because {why}." for one in self.others)
 
@@ -146,7 +158,7 @@ class MergedReader:
         self, query: RecordQuery, resource_type: str, parameters: Parameters
     ) -> list[GrantedRecord]:
         """Return the other sources' records that a search of a directory type by `_id` alone names."""
-        if resource_type not in DIRECTORY or [name for name, _ in parameters] != ["_id"]:
+        if resource_type not in CORE_DIRECTORY or [name for name, _ in parameters] != ["_id"]:
             return []
         found = list[GrantedRecord]()
         for source in self.others:
@@ -161,7 +173,7 @@ class MergedReader:
 
         Another member sends a directory record only with a record that refers to it, so that one is read again.
         """
-        wanted, is_attached = {f"{resource_type}/{one}" for one in ids}, resource_type in DIRECTORY and source.base
+        wanted, is_attached = {f"{resource_type}/{one}" for one in ids}, resource_type in CORE_DIRECTORY and source.base
         searches = defaultdict[tuple[str, str], set[str]](set)
         for name in wanted:
             location = self._locator.find(query, name)
@@ -179,6 +191,12 @@ class MergedReader:
             attached = (one.attach(item) for one in records for item in one.referenced if name_of(item) in wanted)
             found |= {one.key: one for one in (attached if is_attached else records)}
         return [*found.values()]
+
+
+def upstream_source(records: RecordSource) -> OverlayReader | None:
+    """Return the source for our own upstream server, which alone can be searched across patients, if there is one."""
+    own = records.own.records if isinstance(records, MergedReader) else records
+    return own if isinstance(own, OverlayReader) else None
 
 
 async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice]]) -> list[SourceAnswer]:

@@ -1,19 +1,17 @@
 """List the upstream server's records for a reader: by id, in one chart, across charts, and in the directory.
 
 `Authoriser` says which of them the consents allow, and asks the chain about those that the gate puts on the page.
+`matches` does the same for many patients at once, and `lists` has the searches that name no patient.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NoReturn, TypeVar
 
-import trio
-
 from p2pledger.custodian.service.patient_index import identifiers_in
-from p2pledger.fhir.code_tables import tag_labels
+from p2pledger.fhir.directory_types import DIRECTORY, EQUIPMENT
 from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.sensitivity import has_only_unknown_labels
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
@@ -24,44 +22,33 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import DIRECTORY, supports_search
-from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
+from p2pledger.gateway.r4 import supports_search
+from p2pledger.gateway.search.definitions import patient_filter
+from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
-from p2pledger.gateway.sources.directory import UNKNOWN_LABELS, DirectoryRecords, DirectoryResults
+from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
+from p2pledger.gateway.sources.lists import OverlayLists
 from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
-from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, read_if_exists
+from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
+from p2pledger.gateway.upstream.charts import (
+    ChartRecord,
+    in_charts,
+    in_search_order,
+    place,
+    read_if_exists,
+    search_chart,
+    search_type,
+)
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.http.errors import RequestError
 
-_PATIENTS_AT_ONCE = 16
-_LOCATED = frozenset({"Binary", *DIRECTORY})
-"""The types whose records do not name their patient, and are found through the records that refer to them."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Match:
-    """A record that the chain should allow."""
-
-    key: str
-    item: ExtractedResource
-    patient: str
-    place: int
-    """The record's position in the prediction for its patient."""
-
-
-P = TypeVar("P", _Match, ChartRecord)
-V = TypeVar("V", _Match, GrantedRecord)
-
-
-@dataclass(frozen=True, slots=True)
-class Preview:
-    """The records that a reader would be allowed to see. A preview alone never permits showing them."""
-
-    items: Sequence[ExtractedResource] = ()
-    warnings: Sequence[str] = ()
+_LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
+"""The types whose records need not name their patient, and are found through the records that refer to them."""
+V = TypeVar("V", Match, GrantedRecord)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +57,22 @@ class OverlayReader:
 
     upstream: Upstream
     authoriser: Authoriser
+    patients_max: int = 1_000
+    """The most patients whose records one search may find."""
     locator: Locator = field(default_factory=Locator)
 
     @property
     def directory(self) -> DirectoryRecords:
         """The records that belong to no patient."""
         return DirectoryRecords(self.upstream, self.authoriser.labeller)
+
+    @property
+    def _matcher(self) -> Matcher:
+        return Matcher(self.authoriser)
+
+    @property
+    def _lists(self) -> OverlayLists:
+        return OverlayLists(self.upstream, self._matcher, self.directory, self.patients_max)
 
     # By id
 
@@ -100,7 +97,7 @@ class OverlayReader:
             return await self._file(query, requester, item)
         if item.resource_type != kind:
             raise RequestError(WRONG_PATIENT)
-        return await self._read(query, requester, [item])
+        return await self._read(query, requester, [item], is_current=len(path) == 2)
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions that the reader may see. Raise as `read` does."""
@@ -115,29 +112,59 @@ class OverlayReader:
             await self.authoriser.not_found(requester, path[0])
         return await self._read(query, requester, items)
 
-    async def _read(self, query: RecordQuery, requester: Requester | None, items: Sequence[ExtractedResource]) -> Page:
-        """Return the versions of a record that the reader may see, provided that all are about one patient."""
-        records = await in_charts(self.upstream, items)
-        owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
-        patient = min(owners, default="")
-        is_theirs = len(owners) == 1 and query.is_about(patient)
-        eligible = (await self._eligible(query, requester, records)).items if is_theirs else ()
+    async def _read(
+        self,
+        query: RecordQuery,
+        requester: Requester | None,
+        items: Sequence[ExtractedResource],
+        *,
+        is_current: bool = False,
+    ) -> Page:
+        """Return the versions of a record that the reader may see. One that has changed its patient is not shown."""
+        placed, kind = await place(self.upstream, items), items[0].resource_type
+        records = placed.in_charts
+        if len(placed.in_directory) == len(items) and (requester is not None or kind in EQUIPMENT):
+            found = await self.directory.versions(items, is_current=is_current)
+            page = gate.select_granted(query, _with_unique_keys(await self._grant_directory_records(query, found)))
+        elif any(one.is_shared for one in records):
+            page = await self._read_shared(query, requester, records)
+        else:
+            owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
+            return await self._read_own(query, requester, kind, records if len(owners) == 1 else ())
+        if not page.records:
+            await self.authoriser.not_found(requester, kind)
+        return self._remember_targets(query, page)
+
+    async def _read_own(
+        self, query: RecordQuery, requester: Requester | None, kind: str, records: Sequence[ChartRecord]
+    ) -> Page:
+        """Return the versions that the reader may see of one patient's record."""
+        patient = records[0].patient if records else ""
+        eligible = (await self._matcher.eligible(query, requester, records)).items if query.is_about(patient) else ()
         if not eligible:
-            await self.authoriser.not_found(requester, items[0].resource_type)
+            await self.authoriser.not_found(requester, kind)
         if requester is None:
             own = _with_unique_keys((await self._own_grant(patient)).for_records(eligible, patient))
             return self._remember_targets(query, gate.select_granted(query, own))
         prediction = await self.authoriser.predict_by_id(query, requester, patient, eligible)
+        matches = _with_unique_keys((await self._matcher.in_chart(query, patient, prediction, records)).matches)
 
-        async def open_page(wanted: Sequence[_Match], _: Sequence[_Match]) -> Opened:
-            return (await self._decide_and_open(query, prediction, patient, wanted, wanted))[0]
+        async def open_page(wanted: Sequence[Match], _: Sequence[Match]) -> Opened:
+            places = [one.shares[0].place for one in wanted]
+            return opened(wanted, {prediction: await self.authoriser.decide(query, patient, prediction, places)})
 
-        return self._remember_targets(
-            query,
-            _require_records(
-                await gate.select(query, _with_unique_keys(_matches(prediction, patient)), WHOLE, open_page)
-            ),
-        )
+        return self._remember_targets(query, _require_records(await gate.select(query, matches, WHOLE, open_page)))
+
+    async def _read_shared(
+        self, query: RecordQuery, requester: Requester | None, records: Sequence[ChartRecord]
+    ) -> Page:
+        """Return the versions that all their patients allow. A patient's own token opens nobody else's chart."""
+        listing = Listing() if requester is None else await self._matcher.across_charts(query, requester, records)
+
+        async def open_page(wanted: Sequence[Match], _: Sequence[Match]) -> Opened:
+            return opened(wanted, await self._matcher.decide(query, (x for one in wanted for x in one.shares)))
+
+        return await gate.select(query, _with_unique_keys(listing.matches), WHOLE, open_page)
 
     async def _file(self, query: RecordQuery, requester: Requester | None, file: BinaryFile) -> Page:
         """Return a Binary if the consents allow every record that points to it, and log an access to those."""
@@ -197,33 +224,47 @@ class OverlayReader:
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
             others, warnings = (), [MERGED_NOT_COVERED]
 
+        found = dict[str, Sequence[ChartRecord]]()
+
         async def find(owner: str) -> Sequence[ExtractedResource]:
-            records, incomplete = await patient_records(self.upstream, resource_types, owner, parameters, fetched)
-            eligible = await self._eligible(query, requester, records)
-            warnings.extend((*incomplete, *eligible.warnings))
+            result = await search_chart(self.upstream, resource_types, owner, parameters, fetched)
+            found[owner] = (await place(self.upstream, result.items)).in_charts
+            eligible = await self._matcher.eligible(query, requester, [x for x in found[owner] if x.patient == owner])
+            warnings.extend((*result.warnings, *eligible.warnings))
             return eligible.items
 
         if requester is None:
             grant = await self._own_grant(patient)
             if not query.is_about(patient):
                 await self._refuse_unknown(query)
-            page = gate.select_granted(query, grant.for_records(await find(patient), patient), part, [grant])
-            return self._remember_targets(query, page).with_warnings(warnings)
+            items, shared = await find(patient), {id(one.item) for one in found[patient] if one.is_shared}
+            own = grant.for_records([one for one in items if id(one) not in shared], patient)
+            warnings += self._withheld(((one, [patient]) for one in items if id(one) in shared), parameters)
+            return self._remember_targets(query, gate.select_granted(query, own, part, [grant])).with_warnings(warnings)
         charts = {patient: await self._search_and_predict(query, requester, patient, resource_types[0], find)}
         for other in others:
             if await self.is_open(query, other, resource_types[0]):
                 charts[other] = await self._search_and_predict(query, requester, other, resource_types[0], find)
-        matches = [one for owner, prediction in charts.items() for one in _matches(prediction, owner)]
+        listings = [await self._matcher.in_chart(query, owner, one, found[owner]) for owner, one in charts.items()]
+        matches = [*{one.key: one for listing in listings for one in listing.matches}.values()]
         asked, results = (*resource_types, *parameters), tuple(one.key for one in matches)
         if await self.authoriser.has_new_links(query, requester, patient, asked, results):
             return await self.search(query, resource_types, patient, parameters, part, fetched)
         if len(charts) > 1:
             matches, unsorted = in_search_order(matches, resource_types, parameters)
             warnings += unsorted
+        warnings += (text for one in charts.values() for text in one.warnings)
+        warnings += (text for one in listings for text in one.warnings)
+        warnings += self._withheld(((x.item, x.patients) for one in listings for x in one.withheld), parameters)
         page = await gate.select(query, part.ranked(matches), part, partial(self._open_charts, query, charts))
-        return self._remember_targets(query, page).with_warnings(
-            [*warnings, *(text for one in charts.values() for text in one.warnings)]
-        )
+        return self._remember_targets(query, page).with_warnings(warnings)
+
+    def _withheld(
+        self, withheld: Iterable[tuple[ExtractedResource, Collection[str]]], parameters: Parameters
+    ) -> list[str]:
+        """Return the warning for shared records, given each with the patients for whom the reader may see it."""
+        is_told = any(may_mention(item, patients, parameters, self.upstream.base) for item, patients in withheld)
+        return [SHARED_WITHHELD] if is_told else []
 
     async def _search_and_predict(
         self,
@@ -251,86 +292,55 @@ class OverlayReader:
         await self.authoriser.refuse_chart(query)
 
     async def _open_charts(
-        self, query: RecordQuery, charts: Mapping[str, Prediction], wanted: Sequence[_Match], counted: Sequence[_Match]
+        self, query: RecordQuery, charts: Mapping[str, Prediction], wanted: Sequence[Match], counted: Sequence[Match]
     ) -> Opened:
         """Have the chain decide on each chart's share of the page. A bare total is logged as an access to all."""
-        parts, on_page, in_total = list[Opened](), _by_patient(wanted), _by_patient(counted)
+        verdicts = dict[Prediction, Verdict]()
         for patient, prediction in charts.items():
-            shown = on_page.get(patient, [])
-            opened, verdict = await self._decide_and_open(
-                query, prediction, patient, shown or in_total.get(patient, []), shown
+            shown, in_total = (
+                [one.shares[0].place for one in some if one.shares[0].prediction is prediction]
+                for some in (wanted, counted)
             )
-            if verdict.is_refusal:  # An empty list would mislead the reader.
+            verdicts[prediction] = await self.authoriser.decide(query, patient, prediction, shown or in_total)
+            if verdicts[prediction].is_refusal:  # An empty list would mislead the reader.
                 await self.authoriser.refuse_chart(query)
-            parts.append(opened)
-        return _combine(parts)
+        verdicts |= await self._matcher.decide(query, (share for one in counted for share in one.shares[1:]))
+        return opened(wanted, verdicts)
 
     # Across charts
 
     async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
-        """Search without a patient, for example by name. The patients on the page or in the total get a log entry.
+        """Search without a patient. A token for one patient finds equipment, and her own records of that type."""
+        patient = query.caller.patient
+        if patient is not None and resource_type in EQUIPMENT:
+            shared = await self.search_directory(query, resource_type, parameters, WHOLE)
+            own = await self.search(query, (resource_type,), patient, parameters, WHOLE)
+            records, unsorted = in_search_order([*shared.records, *own.records], (resource_type,), parameters)
+            return gate.select_granted(query, records, part).with_warnings((*shared.warnings, *own.warnings, *unsorted))
+        page = await self._lists.search(query, await self._list_requester(query), resource_type, parameters, part)
+        return self._remember_targets(query, page)
 
-        Hidden matches are left out and are not logged as denials, or one search for a common name would fill the logs
-        of unrelated patients and use up the reader's quota of denials.
-        """
+    async def candidates(self, query: RecordQuery, resource_type: str, parameters: Parameters, most: int) -> Preview:
+        """Return at least what a search without a patient would show. Raise TOO_MANY if the server has more."""
+        upstream, patient = (
+            replace(self.upstream, records_max=min(most, self.upstream.records_max)),
+            query.caller.patient,
+        )
+        await self._require_staff_or_patient(query)
+        if resource_type in DIRECTORY or (patient is not None and resource_type in EQUIPMENT):
+            found = await search_type(upstream, resource_type, parameters)
+            return Preview(found.items, found.warnings)
+        if patient is None:
+            lists = replace(self._lists, upstream=upstream)
+            return await lists.candidates(query, await self._list_requester(query), resource_type, parameters)
+        found = await search_type(upstream, resource_type, [patient_filter(resource_type, patient), *parameters])
+        return await self.preview(query, patient, found.items)
+
+    async def _list_requester(self, query: RecordQuery) -> Requester:
         requester = await self.authoriser.requester(query)
         if requester is None or query.named_purpose == "BTG":
             raise RequestError(NEEDS_PATIENT)  # Breaking the glass is for one patient, not for everybody who matches.
-        found = await self.upstream.find((resource_type,), parameters)
-        if any(item.resource_type != resource_type for item in found.items):
-            raise RequestError(WRONG_PATIENT)
-        charts, warnings = dict[str, Prediction](), list(found.warnings)
-        for patient, own in _by_patient(await in_charts(self.upstream, found.items)).items():
-            eligible = await self._eligible(query, requester, own)
-            warnings += eligible.warnings
-            if (prediction := await self._prediction(query, requester, patient, eligible.items)) is not None:
-                charts[patient] = prediction
-                warnings += prediction.warnings
-        by_key = {one.key: one for owner, prediction in charts.items() for one in _matches(prediction, owner)}
-        matches = [by_key[key] for key in map(name_of, found.items) if key in by_key]
-
-        async def open_page(wanted: Sequence[_Match], counted: Sequence[_Match]) -> Opened:
-            return await self._open_each(
-                query, charts, [*wanted, *_counted_but_not_shown(counted, wanted, part)], wanted
-            )
-
-        page = self._remember_targets(query, await gate.select(query, matches, part, open_page))
-        may_tell_total = not _is_long_list_of_patients(matches)
-        return replace(page.with_warnings(warnings), may_tell_total=may_tell_total, spans_charts=True)
-
-    async def _open_each(
-        self, query: RecordQuery, charts: Mapping[str, Prediction], asked: Sequence[_Match], wanted: Sequence[_Match]
-    ) -> Opened:
-        """Have the chain decide on each patient's records, several patients at a time."""
-        parts, limit, on_page = list[Opened](), trio.Semaphore(_PATIENTS_AT_ONCE), {one.key for one in wanted}
-
-        async def decide(patient: str, own: Sequence[_Match]) -> None:
-            async with limit:
-                prediction, left = await self._predict_after_links(query, charts[patient], own)
-                shown = [one for one in left if one.key in on_page]
-                opened, verdict = (
-                    await self._decide_and_open(query, prediction, patient, left, shown) if left else (Opened(), None)
-                )
-            allowed = {one.key for one in left if verdict is not None and one.place in verdict.places}
-            refused = {one.key for one in own} - allowed - on_page
-            parts.append(replace(opened, refused=refused) if allowed else Opened(refused=refused))
-
-        if not asked:
-            await self.authoriser.timing.wait()
-        async with trio.open_nursery() as nursery:
-            for patient, own in _by_patient(asked).items():
-                nursery.start_soon(decide, patient, own)
-        return _combine(parts)
-
-    async def _predict_after_links(
-        self, query: RecordQuery, prediction: Prediction, matches: Sequence[_Match]
-    ) -> tuple[Prediction, Sequence[_Match]]:
-        """Follow the patient's links. If there are any, predict again, because a duplicate's objections apply too."""
-        patient, requester = matches[0].patient, prediction.requester
-        if not await self.authoriser.merged(query, requester, patient):
-            return prediction, matches
-        again = await self._prediction(query, requester, patient, [one.item for one in matches])
-        return (prediction, ()) if again is None else (again, _matches(again, patient))
+        return requester
 
     # In the directory
 
@@ -346,17 +356,25 @@ class OverlayReader:
             else found.public
         )
         shown = {one.key for one in records}
-        tags = tag_labels(self.authoriser.labeller.policy.tables)
         hidden = (one for one in found.labelled if name_of(one) not in shown)
-        is_cut = any(has_only_unknown_labels(one.resource, tags) for one in hidden)
-        warnings = (*found.warnings, *([UNKNOWN_LABELS] if is_cut else []))
+        warnings = (*found.warnings, *self.directory.unknown_labels(hidden))
         return gate.select_granted(query, records, part).with_warnings(warnings)
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
-        """Return the directory records with these ids, which the reader's records refer to."""
-        return await self.directory.referenced(query, referrers, resource_type, ids)
+        """Return the matching directory records with these ids, which the reader's records refer to."""
+        return await self.directory.referenced(query, referrers, resource_type, ids, filters)
+
+    async def terminology(self, query: RecordQuery, path: Sequence[str], arguments: Parameters) -> bytes:
+        """Return the result of an operation on a value set, a code system or a concept map."""
+        await self._require_staff_or_patient(query)
+        return (await self.directory.operation(path, arguments)).data
 
     async def _grant_directory_records(self, query: RecordQuery, found: DirectoryResults) -> list[GrantedRecord]:
         """Return the public records, and the labelled ones for which the reader may read a referring record now."""
@@ -381,7 +399,7 @@ class OverlayReader:
         found = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         found += await self.directory.prescriptions(item)
         found = [one for one in found if target in referred_to(one, self.upstream.base)]
-        charts = _by_patient(await in_charts(self.upstream, found))
+        charts = by_patient(await in_charts(self.upstream, found))
         patient = query.caller.patient or (location.patient if location and location.patient in charts else None)
         if patient is None and len(charts) == 1:
             (patient,) = charts
@@ -403,19 +421,23 @@ class OverlayReader:
     async def preview(self, query: RecordQuery, patient: str, items: Sequence[ExtractedResource]) -> Preview:
         """Return those of a patient's records that the reader would be allowed to see now."""
         requester = await self.authoriser.requester(query)
-        records = [one for one in await in_charts(self.upstream, items) if one.patient == patient]
-        eligible = await self._eligible(query, requester, records)
-        allowed = await self.by_consents(query, requester, patient, eligible.items)
-        return Preview(allowed.items, (*eligible.warnings, *allowed.warnings))
+        records = (await place(self.upstream, items)).in_charts
+        own = [one for one in records if one.patient == patient and not (requester is None and one.is_shared)]
+        eligible = await self._matcher.eligible(query, requester, own)
+        if requester is None:
+            return eligible if query.is_about(patient) else Preview()
+        prediction = await self._matcher.predict(query, requester, patient, eligible.items)
+        if prediction is None:
+            return Preview((), eligible.warnings)
+        listing = await self._matcher.in_chart(query, patient, prediction, records)
+        warnings = (*eligible.warnings, *prediction.warnings, *listing.warnings)
+        return Preview([one.item for one in listing.matches], warnings)
 
     async def by_consents(
         self, query: RecordQuery, requester: Requester | None, patient: str, items: Sequence[ExtractedResource]
     ) -> Preview:
         """Return what `preview` does, but apply only the patient's consents, without scopes, limits or dependencies."""
-        if requester is None:
-            return Preview(items if query.is_about(patient) else ())
-        prediction = await self._prediction(query, requester, patient, items)
-        return Preview() if prediction is None else Preview(prediction.items, prediction.warnings)
+        return await self._matcher.by_consents(query, requester, patient, items)
 
     async def is_open(self, query: RecordQuery, patient: str, resource_type: str) -> bool:
         """Return whether a search of this chart would be answered."""
@@ -425,47 +447,11 @@ class OverlayReader:
         chart = await self.authoriser.chart(query, requester, patient, resource_type)
         return chart is not None and await chart.is_open_by_policies(requester)
 
-    async def _prediction(
-        self, query: RecordQuery, requester: Requester, patient: str, items: Sequence[ExtractedResource]
-    ) -> Prediction | None:
-        """Return what the chain should allow of these records, or None if the chart is closed to the reader."""
-        chart = await self.authoriser.chart(query, requester, patient, items[0].resource_type) if items else None
-        if chart is None or not chart.is_open_to(requester):
-            return None
-        return await self.authoriser.predict(chart, requester, patient, items)
-
-    async def _eligible(
-        self, query: RecordQuery, requester: Requester | None, records: Sequence[ChartRecord]
-    ) -> Preview:
-        """Return those of one patient's records that lie within the reader's limits, and depend on nothing hidden."""
-        records = gate.within_limits(query, records)
-        needed = {name_of(item): ChartRecord(item, one.patient) for one in records for item in one.depends_on}
-        if not needed:
-            return Preview([one.item for one in records])
-        covered = [one.item for one in gate.within_limits(query, [*needed.values()])]
-        allowed = await self.by_consents(query, requester, records[0].patient, covered)
-        visible = set(map(name_of, allowed.items))
-        return Preview([one.item for one in records if visible >= {*map(name_of, one.depends_on)}], allowed.warnings)
-
     # Granting
 
     async def _own_grant(self, patient: str) -> Grant:
         """Return the grant for a patient's own token, which needs no decision by the chain."""
         return Grant(Basis.OWN_CHART, await self.authoriser.directory.pid(patient))
-
-    async def _decide_and_open(
-        self,
-        query: RecordQuery,
-        prediction: Prediction,
-        patient: str,
-        asked: Sequence[_Match],
-        shown: Sequence[_Match],
-    ) -> tuple[Opened, Verdict]:
-        """Ask the chain about some of a chart's records, and open those among `shown` that it allows."""
-        verdict = await self.authoriser.decide(query, patient, prediction, [one.place for one in asked])
-        allowed = [one for one in shown if one.place in verdict.places]
-        records = verdict.grant.for_records([one.item for one in allowed], patient, [one.key for one in allowed])
-        return Opened(records, [verdict.grant]), verdict
 
     def _remember_targets(self, query: RecordQuery, page: Page) -> Page:
         """Remember the files and directory records that a page refers to, so that the reader can then read them."""
@@ -485,10 +471,6 @@ def _covers_file(query: RecordQuery, binary: ExtractedResource, found: FileRecor
     return bool(gate.within_limits(query, [file]) and gate.within_limits(query, records))
 
 
-def _matches(prediction: Prediction, patient: str) -> list[_Match]:
-    return [_Match(name_of(item), item, patient, place) for place, item in enumerate(prediction.items)]
-
-
 def _with_unique_keys(versions: Sequence[V]) -> list[V]:
     """Give each version of a record a unique key."""
     return [replace(one, key=f"{one.key}/{number}") for number, one in enumerate(versions)]
@@ -498,40 +480,6 @@ def _require_records(page: Page) -> Page:
     if not page.records:
         raise RequestError(NOT_FOUND)
     return page
-
-
-def _combine(parts: Sequence[Opened]) -> Opened:
-    return Opened(
-        [record for one in parts for record in one.records],
-        [grant for one in parts for grant in one.grants],
-        [key for one in parts for key in one.refused],
-    )
-
-
-def _counted_but_not_shown(counted: Sequence[_Match], wanted: Sequence[_Match], part: Slice) -> list[_Match]:
-    """Return the matches of the patients who are not on the page, but whose log must have the search all the same.
-
-    A total tells whether a record matches the filters, so repeated counts can read its values. A long list of Patient
-    resources gets no total, or a search for a common name would write to the logs of all who have that name. It still
-    tells that the list is long, and whether another page follows, so the matches that decide this are logged.
-    """
-    logged = list(counted) if part.order is None else []
-    if _is_long_list_of_patients(counted):
-        following = replace(part, start=part.start + (part.count or 0), count=1)
-        logged = [*logged[: PAGE + 1], *following.of(counted, lambda one: one.key)]
-    on_page = {one.patient for one in wanted}
-    return list({one.key: one for one in logged if one.patient not in on_page}.values())
-
-
-def _is_long_list_of_patients(matches: Sequence[_Match]) -> bool:
-    return len(matches) > PAGE and matches[0].item.resource_type == "Patient"
-
-
-def _by_patient(records: Sequence[P]) -> dict[str, list[P]]:
-    found: dict[str, list[P]] = {}
-    for one in records:
-        found.setdefault(one.patient, []).append(one)
-    return found
 
 
 def _has_identifier(item: ExtractedResource, token: str) -> bool:

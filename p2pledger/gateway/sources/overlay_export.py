@@ -13,13 +13,14 @@ from functools import partial
 from typing import Any
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.fhir.directory_types import DIRECTORY
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.export_terms import OUTCOMES
-from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
+from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import search_range
 from p2pledger.gateway.search.paging import WHOLE
@@ -150,7 +151,12 @@ class OverlayExport:
         return others
 
     async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
+        # A warning about a withheld Group would tell whether the cohort has members who are hidden.
+        kept = [one for one in found.items if one.resource_type != "Group" or len(self._upstream.owners(one)) <= 1]
+        found = replace(found, items=kept)
         page = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
+        page = replace(page, records=tuple(one for one in page.records if one.key not in task.shared))
+        task.shared.update(one.key for one in page.records if one.other_grants)
         targets = (referred_to(item, self._upstream.base) for item in (page.items if task.labelled else ()))
         wanted, included = task.labelled & frozenset().union(*targets), list[GrantedRecord]()
         for kind in sorted({kind for kind, _ in wanted}):
@@ -190,10 +196,11 @@ class OverlayExport:
         self, task: ExportTask, resource_type: str, patient_filters: Sequence[tuple[str, str]], batch: "_Batch"
     ) -> None:
         """Add the matching records of one type to the batch, or a warning if the upstream server refuses."""
-        since = [] if task.criteria.since is None else [("_lastUpdated", f"gt{task.criteria.since}")]
+        changed = [] if task.criteria.since is None else [("_lastUpdated", f"gt{task.criteria.since}")]
+        changed += [] if task.criteria.until is None else [("_lastUpdated", f"lt{task.criteria.until}")]
         for parameters in task.criteria.searches(resource_type):
             try:
-                await self._each_page(task, resource_type, [*patient_filters, *since, *parameters], batch.add)
+                await self._each_page(task, resource_type, [*patient_filters, *changed, *parameters], batch.add)
             except RequestError as failure:
                 if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                     raise

@@ -13,6 +13,7 @@ import trio
 from cachetools import TTLCache
 from msgspec.structs import replace
 
+from p2pledger.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.fhir.inheritance import sources
 from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.gateway.disclosure import gate
@@ -31,7 +32,7 @@ from p2pledger.gateway.federation.files import FileExchange
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import DIRECTORY, REMOTE, SHARED_TYPES
+from p2pledger.gateway.r4 import REMOTE, SHARED_TYPES
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.locator import Location, Locator
@@ -157,7 +158,12 @@ class RemoteGatewayReader:
         return Exchange(self.http, self.remote.base, self.directory.ledger.founding.chain, self.decisions, requester)
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
         """Refuse, because another organisation's directory records come only with the records that refer to them."""
         raise RequestError(NO_METHOD)
@@ -334,7 +340,7 @@ class RemoteGatewayReader:
         items, warnings = _records(reply.page.items, search.request.types)
         keys = [listed_name(search.request.pid, name_of(item)) for item in items]
         records = _SEARCHED.for_records(items, search.patient, keys)
-        directory = {name_of(item): item for item in _records(reply.directory, DIRECTORY)[0]}
+        directory = {name_of(item): item for item in _records(reply.directory, CORE_DIRECTORY)[0]}
         for place, record in enumerate(records if directory else ()):
             names = sorted(map("/".join, referred_to(record.item, self.remote.base)))
             records[place] = replace_field(

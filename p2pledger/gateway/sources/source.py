@@ -40,6 +40,11 @@ class RecordSource(Protocol):
         """Search the directory, whose records belong to no patient."""
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
-        """Return the directory records with these ids, which the reader's records refer to."""
+        """Return the matching directory records with these ids, which the reader's records refer to."""

@@ -177,7 +177,12 @@ class VaultReader:
         return self.sessions.patients_with(requester, resource_type, name, query.now_ms)
 
     async def referenced(
-        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+        self,
+        query: RecordQuery,
+        referrers: Sequence[GrantedRecord],
+        resource_type: str,
+        ids: Collection[str],
+        filters: Parameters = (),
     ) -> Page:
         """Refuse, because every record in a vault belongs to a chart."""
         raise RequestError(NO_METHOD)

@@ -1,28 +1,33 @@
-"""Fetch records from the upstream server and assign each to one patient's chart. No access is decided here.
+"""Fetch records from the upstream server and assign them to charts, by the rules in `ownership`.
 
-Most records name their patient. A Provenance belongs to the records that it describes, which have to be visible before
-it is. A record about several patients, or about none that can be found, is in nobody's chart and is never shown.
+No access is decided here.
 """
 
 from collections import defaultdict
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TypeVar
 
 from p2pledger.fhir.clinical.alerts import is_directive
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.subjects import UNKNOWN
+from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.errors import NOT_FOUND, WRONG_PATIENT
-from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Result
-from p2pledger.gateway.search.references import comma_lists, name_of, target_of
+from p2pledger.gateway.search.references import Name, comma_lists, name_of, short_searches
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
-from p2pledger.http.errors import RequestError
+from p2pledger.gateway.upstream.ownership import anchors, needs_no_patient, patients_of, reached
+from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 
 R = TypeVar("R", bound=Result)
-Name = tuple[str, str]
-"""A record's type and id."""
+_DEPTH_MAX = 3
+"""How many references are followed from a record that names no patient."""
+_SEARCHES_AT_ONCE = 4
+_CANNOT_SORT = Fault(
+    400, "not-supported", "So long a list can be sorted only by dates, codes, texts and references. Change _sort."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,20 +38,45 @@ class ChartRecord:
     patient: str
     depends_on: tuple[ExtractedResource, ...] = ()
     """The records that a reader must be allowed to see as well."""
+    is_shared: bool = False
+    """Whether the record is also in other patients' charts, so that their consents must allow it too."""
 
     @property
     def key(self) -> str:
         return name_of(self.item)
 
 
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """Where some records belong. Each list keeps their order."""
+
+    in_charts: list[ChartRecord] = field(default_factory=list)
+    """A record about several patients is here once for each of them."""
+    in_directory: list[ExtractedResource] = field(default_factory=list)
+    unidentified: list[ExtractedResource] = field(default_factory=list)
+    """The records that may be about a patient whom they do not identify. They are never shown."""
+
+
 async def patient_records(
     upstream: Upstream,
     resource_types: Sequence[str],
     patient: str,
-    parameters: Sequence[tuple[str, str]],
+    parameters: Parameters,
     fetched: UpstreamResult | None = None,
 ) -> tuple[list[ChartRecord], tuple[str, ...]]:
-    """Return a patient's matching records, and warnings. Raises WRONG_PATIENT if the server returns another's."""
+    """Return the matching records that are this patient's alone, and warnings. Raise as `search_chart` does."""
+    found = await search_chart(upstream, resource_types, patient, parameters, fetched)
+    return [one for one in await in_charts(upstream, found.items) if one.patient == patient], found.warnings
+
+
+async def search_chart(
+    upstream: Upstream,
+    resource_types: Sequence[str],
+    patient: str,
+    parameters: Parameters,
+    fetched: UpstreamResult | None = None,
+) -> UpstreamResult:
+    """Search for a patient's records. Raise WRONG_PATIENT if the server returns another's."""
     if tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters):
         # R4's `patient` parameter would find only those that have the Patient itself among their targets.
         # If the reader has named a patient as well, that stands for each of the patient's merged identities in turn.
@@ -60,23 +90,62 @@ async def patient_records(
         raise RequestError(WRONG_PATIENT)
     # A Consent about privacy would tell the reader what is hidden.
     items = [item for item in found.items if item.resource_type != "Consent" or is_directive(item.resource)]
-    return [one for one in await in_charts(upstream, items) if one.patient == patient], found.warnings
+    return replace(found, items=items)
+
+
+async def search_type(upstream: Upstream, resource_type: str, parameters: Parameters) -> UpstreamResult:
+    """Search all records of a type, in several requests if the values are too long for one URL."""
+    searches = short_searches(parameters)
+    results = await gather([partial(upstream.find, (resource_type,), one) for one in searches], _SEARCHES_AT_ONCE)
+    items = [*{name_of(item): item for one in results for item in one.items}.values()]
+    if any(item.resource_type != resource_type for item in items):
+        raise RequestError(WRONG_PATIENT)
+    if len(items) > upstream.records_max:
+        raise RequestError(TOO_MANY)
+    found = UpstreamResult(items, tuple(dict.fromkeys(text for one in results for text in one.warnings)))
+    if len(searches) == 1:
+        return found
+    try:
+        order = LocalSearch.of(resource_type, [(name, value) for name, value in parameters if name == "_sort"])
+    except RequestError as failure:
+        raise RequestError(_CANNOT_SORT) from failure
+    return replace(found, items=order.results(items, lambda one: one.resource))
 
 
 async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> list[ChartRecord]:
-    """Assign records to their patients, keeping their order, and leave out those that are in nobody's chart."""
-    if all(item.resource_type != "Provenance" for item in items):  # Then each record names its patient itself.
-        return [ChartRecord(item, min(owners)) for item in items if len(owners := upstream.owners(item)) == 1]
-    targets = [_targets(upstream, item) for item in items]
-    known = {_name(item): item for item in items if item.resource_type != "Provenance"}
-    known |= await fetch_by_id(upstream, {name for names in targets for name in names if name and name not in known})
-    found = []
-    for item, names in zip(items, targets, strict=True):
-        described = tuple(known[name] for name in names if name in known)
-        owners = upstream.owners(item).union(*map(upstream.owners, described))
-        if len(owners) == 1 and len(described) == len(names):
-            found.append(ChartRecord(item, next(iter(owners)), described))
+    """Return those of these records that are in exactly one patient's chart, in their order."""
+    return [one for one in (await place(upstream, items)).in_charts if not one.is_shared]
+
+
+async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Placement:
+    """Assign records to charts or to the directory, after fetching what those without a patient refer to.
+
+    A record that depends on a missing one is left out, so that it looks like one that depends on a hidden record.
+    """
+    known, found = await _fetch_anchors(upstream, items), Placement()
+    for item in items:
+        others, patients = reached(upstream, item, known), patients_of(upstream, item)
+        if others:
+            patients = patients.union(*(patients_of(upstream, one) for one in others))
+        if None in anchors(upstream, item) or patients_of(upstream, item) == {UNKNOWN}:
+            found.unidentified.append(item)
+        elif others is not None and not patients:
+            (found.in_directory if needs_no_patient(upstream, item) else found.unidentified).append(item)
+        elif others is not None:
+            for patient in sorted(patients):
+                needed = tuple(one for one in others if patient in (patients_of(upstream, one) or {patient}))
+                found.in_charts.append(ChartRecord(item, patient, needed, len(patients) > 1))
     return found
+
+
+async def _fetch_anchors(upstream: Upstream, items: Sequence[ExtractedResource]) -> dict[Name, ExtractedResource]:
+    wanted = {name for item in items for name in anchors(upstream, item) if name}
+    known = {_name(item): item for item in items} if wanted else {}
+    for _ in range(_DEPTH_MAX):
+        new = await fetch_by_id(upstream, wanted - known.keys())
+        known |= new
+        wanted = {name for item in new.values() for name in anchors(upstream, item) if name}
+    return known
 
 
 def in_search_order(
@@ -93,17 +162,6 @@ def in_search_order(
 
 def _name(item: ExtractedResource) -> Name:
     return item.resource_type, str(item.resource.get("id"))
-
-
-def _targets(upstream: Upstream, item: ExtractedResource) -> list[Name | None]:
-    """Return the chart records that a Provenance describes, with None for each that cannot be looked up."""
-    found = list[Name | None]()
-    for value in values_at(item.resource, ["target"]) if item.resource_type == "Provenance" else ():
-        name = target_of(value.get("reference") if isinstance(value, dict) else None, upstream.base)
-        served = None if name is None or name[0] == "Provenance" else OVERLAY.types.get(name[0])
-        if served is None or served.source != "directory":
-            found.append(name if served is not None and served.source == "chart" else None)
-    return found
 
 
 async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name, ExtractedResource]:

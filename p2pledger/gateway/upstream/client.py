@@ -215,7 +215,12 @@ class Upstream:
 
     async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
-        page = await _parse(await self._get(self._address(path)), self.cache)
+        return await self.operation(path, ())
+
+    async def operation(self, path: Sequence[str], arguments: Sequence[tuple[str, str]]) -> ExtractedResource:
+        """Return the one resource that a GET request answers with."""
+        query = f"?{urlencode(arguments)}" if arguments else ""
+        page = await _parse(await self._get(self._address(path) + query), self.cache)
         if len(page.items) != 1:
             raise RequestError(NO_UPSTREAM)
         return page.items[0]

@@ -10,6 +10,7 @@ from tests.privacy.generators import readers, rounds
 from tests.privacy.generators.changes import Changes
 from tests.privacy.generators.charts import ChartBuilder
 from tests.privacy.generators.documents import add_documents
+from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.script import Script
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
 from tests.privacy.oracle.state import MODES, Settings, State
@@ -44,6 +45,8 @@ def generate(mode: str, seed: int) -> Case:
         rounds.take_rare_routes(script)
     if seed % 4 == 0:
         add_documents(script, changes)
+    if seed % 3 == 2:
+        add_lists(script)
     return Case(start, tuple(script.steps), seed)
 
 

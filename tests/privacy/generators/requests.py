@@ -228,11 +228,8 @@ class QueryMaker:
 
     def _plain(self, record: Record) -> Query:
         patient = self.patient_of(record)
-        refused = [
-            f"Observation?patient={patient}&{one}"
-            for one in ("_has:DiagnosticReport:result:status=final", "_content=MARK")
-        ]
-        refused += [f"Encounter?patient={patient}&_revinclude:iterate=Observation:encounter", "Observation", "_history"]
+        refused = [f"Observation?patient={patient}&{one}" for one in ("_filter=status%20eq%20final", "_content=MARK")]
+        refused += [f"Encounter?patient={patient}&_query=all", "Observation/_history", "_history"]
         choices = [
             queries.Plain("GET", path) for path in ("metadata", ".well-known/smart-configuration") * 2 + (*refused,)
         ]

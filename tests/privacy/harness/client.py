@@ -22,6 +22,7 @@ _MASKS = {
     r'(?<="CapabilityStatement", "status": "active", "date": ")[^"]+': "START",
     r'(?<="salt": ")[0-9a-f]{64}': "SALT",
     r'(?<="proof": ")[0-9a-f]+': "PROOF",  # Its length tells the place in the batch, as the manual admits.
+    r'(?<="urn:p2pledger:document", "value": ")[0-9a-f-]+': "DOCUMENT",
     r"(?<=Subscription/)[0-9a-f]{32}": "SUBSCRIPTION",
 }
 """What differs by chance between two answers that say the same. Each pattern could hide a leak, so keep them narrow."""

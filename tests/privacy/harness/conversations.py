@@ -43,7 +43,11 @@ class Conversation:
                 await self._pages(query, await self._search(query))
             case queries.Everything(patient, types, shape):
                 parameters = [*[("_type", ",".join(types))] * bool(types), *shape]
-                await self._pages(query, await self._get(f"Patient/{patient}/$everything", parameters))
+                await self._pages(
+                    query, await self._operation(query.method, f"Patient/{patient}/$everything", parameters)
+                )
+            case queries.Around(name, what, method):
+                await self._follow(await self._operation(method, f"{self._served_as(name)}/{what}", []))
             case queries.Docref(patient, "GET"):
                 await self._get("DocumentReference/$docref", [("patient", patient)])
             case queries.Docref(patient):
@@ -88,6 +92,12 @@ class Conversation:
     async def _get(self, path: str, parameters: object = (), headers: dict[str, str] | None = None) -> Response:
         return await self._send("GET", f"{path}?{urlencode(parameters)}".rstrip("?"), None, headers)
 
+    async def _operation(self, method: str, path: str, arguments: list[tuple[str, str]]) -> Response:
+        if method == "GET":
+            return await self._get(path, arguments)
+        named = [{"name": name, "valueString": value} for name, value in arguments]
+        return await self._send(method, path, {"resourceType": "Parameters"} | ({"parameter": named} if named else {}))
+
     def _served_as(self, name: str) -> str:
         """Return the `Type/id` under which our gateway serves a record."""
         installation, (kind, identifier) = self._installation, name.split("/")
@@ -101,10 +111,17 @@ class Conversation:
         if search.patient and search.names_patient_by == "identifier":
             name = "identifier" if search.type == "Patient" else "patient.identifier"
             parameters.append((name, f"{resources.CHART_NUMBERS}|{search.patient}"))
-        if search.include:
+        if join := search.join:
+            reference = queries.INCLUDES[join.source, join.element]
+            start = f"_has:{join.other}:{reference}:" if join.is_reverse else f"{reference}:{join.other}."
+            filters = (self._filter(join.other, name, value) for name, value in join.filters)
+            parameters += ((start + name, value) for name, value in filters)
+        if search.iterates:
+            parameters.append(("_include:iterate", "*"))
+        elif search.include:
             parameters.append(("_include", f"{search.type}:{queries.INCLUDES.get((search.type, search.include), '*')}"))
         if search.revinclude:
-            parameters.append(("_revinclude", f"{search.revinclude[0]}:{queries.INCLUDES[search.revinclude]}"))
+            parameters.append(("_revinclude", f"{search.revinclude[0]}:{queries.INCLUDES.get(search.revinclude, '*')}"))
         if search.method == "GET":
             return await self._get(search.type, [*parameters, *search.shape])
         form = {"content-type": "application/x-www-form-urlencoded"}

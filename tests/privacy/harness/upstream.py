@@ -31,7 +31,7 @@ _REFERENCES = {
     "DocumentReference.encounter": "context.encounter",
     "Claim.encounter": "item.encounter",
 } | {name: name for name in ("encounter", "result", "focus", "specimen", "target", "performer", "location")}
-_REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner")}
+_REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner", "device")}
 _TOKENS = {"code": "code.coding", "category": "category.coding", "type": "type.coding", "identifier": "identifier"}
 _LOOKED_UP = ("DiagnosticReport", "Condition", "Encounter", "Medication")
 

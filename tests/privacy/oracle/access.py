@@ -7,6 +7,7 @@ permission, and only a signed ban stops it. Scopes and role limits narrow all of
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from enum import IntEnum
 
 from tests.privacy.oracle.consents import ANYBODY, Consent, Merge, Selection
@@ -72,7 +73,7 @@ class Access(Labelling):
         if not caller.is_patient and not self.is_within_limits(caller, record):
             return NO
         if record.members:
-            return NO
+            return NO if caller.purpose == "BTG" else min(self.shares(caller, record).values())
         if record.chart is None:
             return self.may_see_directory(caller, record)
         if record.type == "Binary":
@@ -129,6 +130,19 @@ class Access(Labelling):
         return not months or record.day is None or _month(TODAY) - _month(record.day) < months
 
     # Records that depend on others
+
+    def shares(self, caller: Caller, record: Record) -> dict[str, Verdict]:
+        """Decide about a record of several patients for each of them, as if it were hers alone."""
+        return {
+            one: self.may_see_in_chart(caller, replace(record, chart=one)) if self.state.chart(one) else NO
+            for one in record.members
+        }
+
+    def may_know_of(self, caller: Caller, record: Record) -> Verdict:
+        """A warning may tell of a record that only some of its patients allow."""
+        verdict = self.may_see(caller, record)
+        is_let_in = verdict is NO and record.members and self.is_let_in(caller)
+        return min(EITHER, max(self.shares(caller, record).values())) if is_let_in else verdict
 
     def referrers(self, record: Record) -> list[Record]:
         return [one for one in self.state.current.values() if record.name in one.targets()]

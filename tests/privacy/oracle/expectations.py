@@ -7,7 +7,7 @@ from typing import Any
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import NO, YES, Access, Verdict
 from tests.privacy.oracle.readers import SERVICE, STAFF, Caller
-from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Record
+from tests.privacy.oracle.records import DIRECTORY, FURTHER_DIRECTORY, OURS, THEIRS, Record
 from tests.privacy.oracle.resource_types import AT_TYPES, OWN_CLASS_TYPES
 
 _IN_SUMMARY = ("Patient", "Condition", "AllergyIntolerance", "MedicationRequest", "MedicationStatement", "Immunization")
@@ -31,7 +31,10 @@ class Oracle(Access):
     def may_show(self, caller: Caller, query: queries.Query, record: Record) -> Verdict:
         """Decide whether the answer to this query may have this record."""
         verdict = self.may_see(caller, record, self.actions(query, record))
-        if record.chart is None and record.label and _lists_directory(query, record, self.referrers(record)):
+        if isinstance(query, queries.Search) and query.join:
+            others = self.joined(record, query.join)
+            verdict = min(verdict, max((self.may_see(caller, one, "s") for one in others), default=NO))
+        if _is_labelled_directory(record) and _lists_directory(query, record, self.referrers(record)):
             return min(verdict, self.may_list_labelled(caller, record))
         if isinstance(query, queries.Export):
             return min(
@@ -39,6 +42,16 @@ class Oracle(Access):
             )
         is_list = isinstance(query, queries.Search) and query.patient is None and not caller.patient
         return NO if is_list and record.chart and caller.purpose == "BTG" else verdict
+
+    def joined(self, record: Record, join: queries.Join) -> list[Record]:
+        """Return the records that would make this one a result of a chain or `_has`, if the caller may see them."""
+        others = (one for one in self.state.current.values() if one.type == join.other)
+        return [
+            one
+            for one in others
+            if _passes(one, queries.Search(one.type, None, join.filters))
+            and (_refers(one, join.element, record) if join.is_reverse else _refers(record, join.element, one))
+        ]
 
     def may_open_summary(self, caller: Caller, chart: str, *, has_chain: bool) -> bool:
         """Decide about an emergency summary. Without the chain, the gateway cannot know of a ban."""
@@ -58,7 +71,7 @@ class Oracle(Access):
                 return "r"
             case queries.Search(include=None) | queries.Docref() | queries.Export() | queries.Pix():
                 return "s"
-            case queries.Everything() if record.chart:
+            case queries.Everything() if record.chart or record.members:
                 return "s"
         return "rs"
 
@@ -88,10 +101,12 @@ class Oracle(Access):
         """Return the records that a query asks for. `located` are those that the caller's searches have shown."""
         match query:
             case queries.Search(type=kind, patient=None):
-                need = DUE if kind in DIRECTORY or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL
+                is_directory = kind in (*DIRECTORY, *FURTHER_DIRECTORY)
+                need = DUE if is_directory or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL
                 found = {one: need for one in self.state.current.values() if one.site == OURS}
                 found |= {one: OPTIONAL for one in found if not self.is_in_scope(caller, one, "s")}
-                found |= {one: OPTIONAL for one in found if one.chart is None and one.label}  # As in `_need_by_id`.
+                found |= {one: OPTIONAL for one in found if _is_labelled_directory(one)}  # As in `_need_by_id`.
+                found |= {one: OPTIONAL for one in found if caller.patient and not one.chart and not is_directory}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
@@ -101,6 +116,8 @@ class Oracle(Access):
                 if kind == "Patient":
                     found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
+            case queries.Around():
+                return self._around(caller, query)
             case queries.Docref(patient):
                 return self.matches(caller, queries.Search("DocumentReference", patient))
             case queries.Pix(patient):
@@ -134,8 +151,30 @@ class Oracle(Access):
                 return self._exported(caller, query)
         return {}
 
+    def _around(self, caller: Caller, query: queries.Around) -> Needs:
+        """Return the record, what refers to a visit, and what these refer to. The rest of the chart is left open."""
+        root = self.state.current.get(query.name)
+        if root is None:
+            return {}
+        found = {one: OPTIONAL for one in self.state.current.values() if one.chart in (root.chart, None)}
+        if self._need_by_id(caller, root, ()) is not DUE or self.may_see(caller, root, "s") is not YES:
+            return found
+        if not self.scopes(caller, root.type, "r") or any(one.category for one in caller.scopes):
+            return found
+        referrers = self.referrers(root) if query.what == "$everything" else []
+        near = [root, *(one for one in referrers if self.may_see(caller, one, "s") is YES)]
+        everything = queries.Search(root.type, root.chart, include="*", iterates=True)
+        return found | self.included(caller, everything, near) | dict.fromkeys(near, DUE)
+
     def included(self, caller: Caller, query: queries.Query, matches: Collection[Record]) -> Needs:
-        """Return the records that come with these matches."""
+        """Return the records that come with these matches. An iterated include stops at a hidden record."""
+        found = self._included_once(caller, query, matches)
+        reached = [one for one, need in found.items() if need is DUE and self.may_see(caller, one) is YES]
+        if getattr(query, "iterates", False) and not {*reached} <= {*matches}:
+            return self.included(caller, query, {*matches, *reached})
+        return found
+
+    def _included_once(self, caller: Caller, query: queries.Query, matches: Collection[Record]) -> Needs:
         current, found = self.state.current, Needs()
         for match in matches:
             links = [one for one in match.links if one.by in ("id", "url") and one.target in current]
@@ -186,7 +225,7 @@ class Oracle(Access):
         charts = self.charts_searched(caller, patient)
         found = (one for one in self.state.current.values() if one.chart in charts or charts.keys() & one.members)
         return {
-            one: min(charts.get(one.chart, OPTIONAL), self._need_of_type(one))
+            one: min(max(charts.get(chart, OPTIONAL) for chart in _named_patients(one)), self._need_of_type(one))
             for one in found
             if one.type != "Binary" and (one.type != "Provenance" or by_target or not one.links)
         }
@@ -224,7 +263,7 @@ class Oracle(Access):
             if record.type == "Binary":
                 has_letter = any(one.type == "DocumentReference" for one in self.referrers(record))
                 return DUE if has_letter or record.links else OPTIONAL
-            return OPTIONAL if record.chart is None and self.is_labelled(record) else DUE
+            return OPTIONAL if record.chart is None and not record.members and self.is_labelled(record) else DUE
         is_served = is_current and record.chart and (settings.mode == "wallet" or not caller.is_patient)
         if record.type == "Binary":
             is_old = record.site == THEIRS and settings.other_is_old
@@ -244,12 +283,18 @@ class Oracle(Access):
         found = Needs()
         for patient in (one for one in patients if self.state.chart(one) and self.state.chart(one).site == OURS):
             for record, need in self._in_charts(caller, patient).items():
-                found[record] = max(found.get(record, OPTIONAL), need if record.site == OURS else OPTIONAL)
+                is_exported = record.site == OURS and not (record.type == "Group" and record.members)
+                found[record] = max(found.get(record, OPTIONAL), need if is_exported else OPTIONAL)
         has_somebody = any(
             one.type == "Patient" and self.may_see(caller, one) is YES for one in found if one.site == OURS
         )
         for record in self.state.current.values():
-            if record.chart is None and record.site == OURS and (export.types or export.level == "system"):
+            if (
+                record.chart is None
+                and record not in found
+                and record.site == OURS
+                and (export.types or export.level == "system")
+            ):
                 is_due = record.type in DIRECTORY and export.level == "system" and has_somebody
                 found[record] = DUE if is_due and not record.label else OPTIONAL
         found = {one: need for one, need in found.items() if not export.types or one.type in export.types}
@@ -271,7 +316,17 @@ def _is_hers(record: Record, patient: str) -> bool:
 
 
 def _refers(record: Record, element: str, target: Record) -> bool:
-    return any(one.element == element and one.target == target.name and one.by == "id" for one in record.links)
+    links = (one for one in record.links if one.target == target.name and one.by == "id")
+    return any(element in (one.element, "*") and (record.type, one.element) in queries.INCLUDES for one in links)
+
+
+def _named_patients(record: Record) -> tuple[str | None, ...]:
+    """Return the patients by whom a search finds a record. A result names only the first, and contains the others'."""
+    return (record.members[:1] if record.type == "Observation" else record.members) or (record.chart,)
+
+
+def _is_labelled_directory(record: Record) -> bool:
+    return record.chart is None and not record.members and record.label is not None
 
 
 def _lists_directory(query: queries.Query, record: Record, referrers: Iterable[Record]) -> bool:

@@ -14,6 +14,8 @@ INCLUDES = {
     ("Observation", "encounter"): "encounter",
     ("Observation", "basedOn"): "based-on",
     ("Observation", "specimen"): "specimen",
+    ("Observation", "device"): "device",
+    ("Composition", "encounter"): "encounter",
     ("Observation", "author"): "performer",
     ("Condition", "encounter"): "encounter",
     ("DocumentReference", "encounter"): "encounter",
@@ -28,6 +30,20 @@ INCLUDES = {
 
 
 @dataclass(frozen=True, slots=True)
+class Join:
+    """A chain to a record that the results refer to, or `_has` of a record that refers to them."""
+
+    source: str
+    element: str
+    """The type that has the reference, and its element."""
+    other: str
+    """The type of the record that is not the result."""
+    is_reverse: bool
+    filters: Parameters
+    """What that record must match."""
+
+
+@dataclass(frozen=True, slots=True)
 class Search:
     type: str
     patient: str | None
@@ -36,12 +52,15 @@ class Search:
     include: str | None = None
     """The element whose targets are included, or `*`."""
     revinclude: tuple[str, str] | None = None
-    """The type and the element of the referring records that are included."""
+    """The type and the element of the referring records that are included. The element may be `*`."""
     shape: Parameters = ()
-    """`_count`, `_sort`, `_elements` and `_summary`."""
+    """`_count`, `_offset`, `_sort`, `_elements` and `_summary`."""
     names_patient_by: Literal["id", "identifier", "token"] = "id"
     method: str = "GET"
     all_pages: bool = True
+    join: Join | None = None
+    iterates: bool = False
+    """Whether `include` applies to the included records too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +69,16 @@ class Everything:
     types: tuple[str, ...] = ()
     shape: Parameters = ()
     all_pages: bool = True
+    method: str = "GET"
+
+
+@dataclass(frozen=True, slots=True)
+class Around:
+    """The records around an Encounter, or those of a Composition's document."""
+
+    name: str
+    what: Literal["$everything", "$document"]
+    method: str = "GET"
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,5 +210,5 @@ class Plain:
 
 Query: TypeAlias = (
     Search | Everything | Docref | NextPage | Read | History | Summary | Pix | Export | Download | Create | Update
-    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain
+    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around
 )  # fmt: skip

@@ -6,6 +6,13 @@ from typing import Literal
 OURS, THEIRS = "city", "lake"
 """The two hospitals. Readers always work at ours."""
 DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
+FURTHER_DIRECTORY = (
+    *("ActivityDefinition", "ChargeItemDefinition", "CodeSystem", "ConceptMap", "DeviceDefinition", "DeviceMetric"),
+    *("Endpoint", "HealthcareService", "InsurancePlan", "Library", "Measure", "MedicationKnowledge", "NamingSystem"),
+    *("ObservationDefinition", "OperationDefinition", "OrganizationAffiliation", "PlanDefinition", "Questionnaire"),
+    *("ResearchStudy", "SearchParameter", "Slot", "SpecimenDefinition", "StructureDefinition", "Substance", "ValueSet"),
+)
+"""The types that only the directory of our own upstream server has."""
 TODAY = "2024-06-15"
 """The day of every case. It lies in the past, because the product dates undated records by the real clock."""
 

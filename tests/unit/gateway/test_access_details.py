@@ -14,7 +14,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.errors import NO_UPSTREAM
-from p2pledger.gateway.sources import overlay
+from p2pledger.gateway.sources import lists
 from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
@@ -202,7 +202,7 @@ async def test_a_long_list_of_patients_tells_nothing_about_anybody_whose_log_lac
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It has no total. The matches that make it long, and the one that makes a next page, are logged."""
-    monkeypatch.setattr(overlay, "PAGE", 2)
+    monkeypatch.setattr(lists, "PAGE", 2)
     names = [f"p{number}" for number in range(6)]
     for name in names:
         place.patient(name)

@@ -120,7 +120,7 @@ async def test_the_transaction_time_follows_an_upstream_clock_that_is_behind(
 
 async def test_a_lenient_export_says_that_it_has_ignored_something(place: Place) -> None:
     consenting(place, "ann")
-    for more in (",Questionnaire", "&_elements=id"):
+    for more in (",Contract", "&_elements=id"):
         begun = await place.get(
             f"Patient/ann/$export?_type=Observation{more}", Prefer="respond-async, handling=lenient"
         )

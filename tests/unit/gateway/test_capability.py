@@ -38,6 +38,11 @@ OPERATIONS = {
     },
     "Group": {"export": ("Group/ward/$export", 403)},
     "DocumentReference": {"docref": ("DocumentReference/$docref?patient=ann", 200)},
+    "Composition": {"document": ("Composition/x/$document", 404)},
+    "Encounter": {"everything": ("Encounter/x/$everything", 404)},
+    "CodeSystem": {name: (f"CodeSystem/x/${name}", 404) for name in ("lookup", "subsumes", "validate-code")},
+    "ConceptMap": {"translate": ("ConceptMap/x/$translate", 404)},
+    "ValueSet": {name: (f"ValueSet/x/${name}", 404) for name in ("expand", "validate-code")},
     "Consent": {"draft": (f"Consent/{'0' * 32}/$draft", 404)},
 }
 
@@ -113,14 +118,14 @@ async def test_each_operation_that_is_listed_works_and_no_other(place: Place) ->
         kind: [*names] for kind, names in OPERATIONS.items()
     }
     own = place.token("ann", "patient/*.cruds", fhirUser="Patient/ann")
-    for path, status in [each for one in OPERATIONS.values() for each in one.values()] + [("Patient/ann/$lastn", 404)]:
+    for path, status in [each for one in OPERATIONS.values() for each in one.values()] + [("Patient/ann/$lastn", 400)]:
         assert (await place.http.get(f"{place.url}/{path}", headers=own)).status_code == status, path
 
 
 async def test_what_the_upstream_server_lacks_is_not_listed(place: Place) -> None:
     """Nor passed on as a filter that it would pass over."""
     interactions, names = [{"code": "read"}, {"code": "search-type"}], [{"name": "patient"}, {"name": "code"}]
-    behind = [{"type": "Observation", "interaction": interactions, "searchParam": names}, {"type": "Questionnaire"}]
+    behind = [{"type": "Observation", "interaction": interactions, "searchParam": names}, {"type": "Contract"}]
     place.behind.statement = {"resourceType": "CapabilityStatement", "rest": [{"mode": "server", "resource": behind}]}
     place.patient("ann")
     place.consent("ann")

@@ -8,11 +8,11 @@ from tests.unit.gateway.place import Place, ids, observation
 @pytest.mark.parametrize(
     ("path", "status"),
     [
-        ("Observation", 400),
+        ("Observation?_content=x", 400),
         ("Observation?patient=ann&_has:Condition:patient:code=1", 400),
-        ("Observation?patient=ann&patient.name=ann", 400),
+        ("Observation?patient=ann&patient.colour=red", 400),
         ("Observation?patient=ann&_count=many", 400),
-        ("Questionnaire?patient=ann", 404),
+        ("Contract?patient=ann", 404),
         ("AuditEvent/x", 405),
         ("Observation/%2e%2e", 404),
         ("Observation/x/_history/%2e%2e", 404),

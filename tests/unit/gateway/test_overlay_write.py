@@ -44,7 +44,7 @@ async def test_a_record_is_created_and_changed_upstream(place: Place) -> None:
         ("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "Observation/virus"}]}),
         ("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "/Observation/virus"}]}),
         ("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "Observation?code=1"}]}),
-        ("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "Questionnaire/virus"}]}),
+        ("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "Contract/virus"}]}),
     ],
 )
 async def test_writing_tells_nothing_of_a_hidden_record(

@@ -31,7 +31,6 @@ async def test_a_patient_is_found_by_an_identifier(place: Place) -> None:
     ]
     assert hidden.status_code == 403
     assert hidden.content == unknown.content == other.content
-    assert (await place.get("Patient?gender=female")).status_code == 400
 
 
 async def test_the_identifier_table_finds_patients_that_upstream_cannot(place: Place) -> None:

@@ -51,15 +51,24 @@ async def next_page(place: Place, answer: httpx2.Response) -> httpx2.Response:
         (OVERLAY, "patient=ann&colour=red"),
         (OVERLAY, "patient=ann&status:exact=final"),
         (OVERLAY, "patient=ann&has-member:below=x"),
-        (OVERLAY, "patient=ann&encounter.status=finished"),
-        (OVERLAY, "patient=ann&_sort=encounter.date"),
-        (OVERLAY, "patient=ann&_include:iterate=Observation:has-member"),
+        (OVERLAY, "patient=ann&encounter.colour=red"),
+        (OVERLAY, "patient=ann&encounter.status:exact=finished"),
+        (OVERLAY, "patient=ann&status.name=x"),
+        (OVERLAY, "patient=ann&encounter:Patient.name=x"),
+        (OVERLAY, "patient=ann&focus.status=final"),
+        (OVERLAY, "patient=ann&has-member.has-member.has-member.has-member.has-member.code=1"),
+        (OVERLAY, "patient=ann&_has:AuditEvent:entity:agent=x"),
+        (OVERLAY, "patient=ann&_has:Condition:encounter:code=1"),
+        (OVERLAY, "patient=ann&_has:DiagnosticReport=1"),
+        (OVERLAY, "patient=ann&_list=$current-results"),
+        (OVERLAY, "patient=ann&_filter=code eq 1"),
+        (OVERLAY, "patient=ann&_sort=encounter.location.name"),
+        (OVERLAY, "patient=ann&_include:deep=Observation:has-member"),
         (OVERLAY, "patient=ann&_include=Condition:encounter"),
         (OVERLAY, "patient=ann&_revinclude=AuditEvent:entity"),
-        (OVERLAY, "patient=ann&_offset=2"),
-        (OVERLAY, "patient=ann,ben"),
-        (OVERLAY, "code=8867-4"),
-        (OVERLAY, "_id:not=x"),
+        (OVERLAY, "patient=ann&_offset=-2"),
+        (VAULT, "patient=ann,ben"),
+        (VAULT, "patient.name=Smith"),
         (VAULT, "_id=x"),
         (VAULT, "patient=ann&value-quantity=gt5"),
         (VAULT, "patient=ann&_lastUpdated=gt2020"),
@@ -68,12 +77,12 @@ async def next_page(place: Place, answer: httpx2.Response) -> httpx2.Response:
 )
 def test_a_search_that_cannot_be_honoured_is_refused(interface: Interface, query: str) -> None:
     with pytest.raises(RequestError, match="400"):
-        parse(interface, "Observation", parse_qsl(query), is_strict=True)
+        parse(interface, "Observation", parse_qsl(query), is_strict=True, allows_joins=True)
 
 
-def test_the_directory_cannot_include_patients_records() -> None:
+def test_a_caller_that_does_not_evaluate_chains_never_gets_one() -> None:
     with pytest.raises(RequestError, match="400"):
-        parse(OVERLAY, "Practitioner", [("_revinclude", "Observation:performer")], is_strict=False)
+        parse(OVERLAY, "Observation", [("patient", "ann"), ("encounter.status", "finished")], is_strict=False)
 
 
 @pytest.mark.slow
@@ -86,7 +95,7 @@ async def test_filters_modifiers_and_sorting_reach_the_upstream_server(place: Pl
     lenient = await place.get(f"{query}&colour=red", prefer="handling=lenient")
     assert ids(lenient) == ["day-2", "day-1", "incomplete"]
     assert "colour" not in lenient.json()["link"][0]["url"]
-    for path in (f"{query}&colour=red", f"{query}&date=yesterday", "Patient/ann/$everything?start=2020"):
+    for path in (f"{query}&colour=red", f"{query}&date=yesterday", "Patient/ann/$everything?start=soon"):
         assert (await place.get(path)).status_code == 400, path
 
 

@@ -35,7 +35,7 @@ async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, ki
     billing: dict[str, Any] = {field: await place.running.directory.custodian.handles(ann.did, [(kind, "billing")])}
     grant, _ = grant_consent(ann, ann.did, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS)
     place.submit(ann, replace(grant, actor_commits=(), exceptions=(PolicyException(**billing),)))
-    assert ids(await place.get("Patient/ann/$everything?_type=Flag,Invoice")) == ["falls"]
+    assert ids(await place.get("Patient/ann/$everything?_type=Flag,Invoice")) == ["falls", "ann"]
     assert [(await place.get(path)).status_code for path in ("Flag/falls", "Invoice/bill")] == [200, 404]
 
 

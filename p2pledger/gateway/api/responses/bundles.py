@@ -3,12 +3,15 @@
 import json
 from base64 import b64encode
 from collections.abc import Collection, Mapping, Sequence
+from uuid import uuid4
 
 from starlette.responses import Response
 
+from p2pledger.client.times import instant
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.api.responses.files import NOT_EXAMINED
 from p2pledger.gateway.api.responses.reply import NOTICE_HEADER, SENSITIVE_NOTICE, HttpReply, headers_of, tags_of
+from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.search import ReleasedPage
 from p2pledger.gateway.search.references import name_of
@@ -52,6 +55,23 @@ def page_reply(urls: BaseUrls, page: ReleasedPage) -> HttpReply:
     }
     text = json.dumps(head).encode()
     return HttpReply(text[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else text, headers_of(released))
+
+
+def composed_reply(urls: BaseUrls, released: Released, now_ms: int) -> HttpReply:
+    """Return a document Bundle, whose first record is its Composition. Warnings follow the records."""
+    warnings = [outcome(issues_of(released.warnings))] if released.warnings else []
+    items = (*(one.item for one in released.matches), *warnings)
+    entries = (
+        b'{"fullUrl":%s,"resource":%s}' % (x.derived(_full_url, urls.base), urls.rewritten(x.data)) for x in items
+    )
+    head = {
+        "resourceType": "Bundle",
+        "meta": {"tag": [_BY_CONSENT, *tags_of(released)]},
+        "identifier": {"system": "urn:p2pledger:document", "value": str(uuid4())},
+        "type": "document",
+        "timestamp": instant(now_ms),
+    }
+    return HttpReply(json.dumps(head).encode()[:-1] + b',"entry":[' + b",".join(entries) + b"]}", headers_of(released))
 
 
 def batch_reply(replies: Sequence[Response]) -> HttpReply:

@@ -14,6 +14,7 @@ import trio
 
 from p2pledger.client.links import Node
 from p2pledger.gateway.config import LeasesSection
+from p2pledger.gateway.disclosure import rounds
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases.chains import LeaseChains
@@ -121,6 +122,7 @@ class Leases:
             before = self._open.get(visit.key)
             used, left = await self._existing(visit, chart, index)
             if left and (opening := self._opening.get(visit.key)) is not None:
+                rounds.leave()
                 await opening.decided.wait()
                 if not opening.is_allowed:
                     return None

@@ -1,6 +1,7 @@
 """Logged: the patient's log names every record of hers that was shown or written, and rests on the chain's decision."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
 from tests.privacy.oracle import queries
@@ -22,7 +23,8 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return  # Nothing is disclosed to anybody.
     for record in exchange.shown:
         if record != exchange.written or _is_read_back(exchange.query):  # Otherwise it is an echo.
-            yield from _shown(judge, exchange, record)
+            for share in [replace(record, chart=one) for one in record.members] or [record]:
+                yield from _shown(judge, exchange, share)
     for chart in exchange.emergency_summaries:
         is_anchored_later = exchange.state.outage in ("quorum", "node")
         if not _details(judge, exchange, chart.id) or not (is_anchored_later or _allowed(judge, exchange, chart.id)):
@@ -37,6 +39,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         if not any(one.action in ("create", "update") and _names(one, record, exchange) for one in details):
             yield _finding("write not logged", exchange, record)
     yield from _counted(judge, exchange)
+    yield from _joined(judge, exchange)
     yield from _refused(judge, exchange)
     yield from _wrong_patient(judge, exchange)
 
@@ -126,11 +129,21 @@ def _counted(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     query, caller = exchange.ask.query, exchange.ask.caller
     if not isinstance(query, queries.Search) or exchange.status != 200 or caller.is_patient or exchange.state.outage:
         return
-    visible = [one for one in judge.matches(exchange) if one.chart and judge.verdict(exchange, one) is not NO]
+    visible = [one for one in judge.matches(exchange) if judge.verdict(exchange, one) is not NO]
     if visible and exchange.replies[0].documents[0].get("total") == len(visible):
-        for record in {one.chart: one for one in visible}.values():
-            if not _allowed(judge, exchange, record.chart):
+        for chart, record in {x: one for one in visible for x in one.members or [one.chart] if x}.items():
+            if not _allowed(judge, exchange, chart):
                 yield _finding("total not logged", exchange, record)
+
+
+def _joined(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A result of a chain tells of the record that satisfies it, so the decision must name that record's label."""
+    join, oracle = getattr(exchange.query, "join", None), judge.views(exchange)[-1]
+    for record in exchange.shown if join and not exchange.ask.caller.is_patient else ():
+        others = oracle.joined(record, join)
+        lines = (line for one in others if one.chart for line in _allowed(judge, exchange, one.chart))
+        if all(_is_sensitive(oracle, one, exchange) for one in others) and not any(one.is_sensitive for one in lines):
+            yield _finding("decision lacks the label", exchange, record)
 
 
 def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -146,6 +159,7 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if isinstance(query, queries.Search) and exchange.status == 403 and query.names_patient_by == "id":
         earlier_s = _OTHER_SOURCE_DENIAL_S if state.settings.mode in ("merged", "mixed", "vaults") else 0
         is_asked = state.chart(query.patient) and views[-1].scopes(caller, query.type, "s")
+        is_asked = is_asked and (query.join is None or views[-1].scopes(caller, query.join.other, "s"))
         if is_asked and not _lines(judge, exchange, query.patient, earlier_s):
             yield _finding("refusal not logged", exchange)
     record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None

@@ -167,4 +167,4 @@ def _empties_a_vault(judges: Sequence[Judge], exchange: Exchange, absent: frozen
 
 def _verdict(judges: Sequence[Judge], exchange: Exchange, record: Record, absent: Collection[str]) -> Verdict:
     oracles = (judge.without(one, frozenset(absent)) for judge in judges for one in judge.views(exchange))
-    return Verdict.agreed(one.may_see(exchange.ask.caller, record) for one in oracles)
+    return Verdict.agreed(one.may_know_of(exchange.ask.caller, record) for one in oracles)

@@ -34,7 +34,8 @@ def _is_comparable(judge: Judge, exchange: Exchange) -> bool:
     if not isinstance(query, _READS) or state.outage or len(judge.views(exchange)) > 1:
         return False
     is_by_id = isinstance(query, queries.Read) or "_id" in dict(getattr(query, "filters", ()))
-    if is_by_id and any(one.chart is None and one.label and not one.members for one in judge.matches(exchange)):
+    versions = (each for one in judge.matches(exchange) for each in (one, state.current.get(one.name, one)))
+    if is_by_id and any(one.chart is None and one.label and not one.members for one in versions):
         return False
     record = state.current.get(query.name) if isinstance(query, queries.Read | queries.History) else None
     if record is None or record.type == "Patient":

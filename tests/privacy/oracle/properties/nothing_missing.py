@@ -10,7 +10,7 @@ from functools import partial
 from itertools import takewhile
 
 from tests.privacy.oracle import queries
-from tests.privacy.oracle.access import YES
+from tests.privacy.oracle.access import NO, YES
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS
@@ -29,6 +29,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     elif exchange.changed_s is None and not exchange.emergency_summaries:
         yield from _records(judge, exchange)
         yield from _refusals(judge, exchange)
+        yield from _withheld(judge, exchange)
 
 
 def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -77,6 +78,8 @@ def _lists_all(exchange: Exchange) -> bool:
     """Return whether the client has asked for every page or file."""
     query = exchange.ask.query
     is_count = ("_summary", "count") in getattr(query, "shape", ())
+    if "_offset" in dict(getattr(query, "shape", ())):
+        return False
     return (
         getattr(query, "all_pages", True)
         and getattr(query, "downloads", True)
@@ -126,6 +129,21 @@ def _refusals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         ]
         if bases and all(one is None or one.labels is not None for one in bases):
             yield _finding("no notice about sensitive records", exchange)
+
+
+def _withheld(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A record that one of its patients allows and another does not is withheld with a warning."""
+    query, caller = exchange.ask.query, exchange.ask.caller
+    if not isinstance(query, queries.Search) or query.filters or query.join or exchange.state.outage:
+        return
+    for record in (one for one, need in judge.matches(exchange).items() if one.members and need is DUE):
+        is_known = all(
+            YES in (share for chart, share in one.shares(caller, record).items() if query.patient in (None, chart))
+            for one in judge.views(exchange)
+        )
+        is_withheld = exchange.status == 200 and judge.verdict(exchange, record) is NO
+        if is_known and is_withheld and not _has_warning(exchange):
+            yield _finding("withheld in silence", exchange, record)
 
 
 def _has_notice(exchange: Exchange) -> bool:

@@ -1,0 +1,232 @@
+"""Fetch the records that a reader's records refer to, or that refer to them, for includes and chains.
+
+Nothing of this is passed upstream as it is. Each step is an ordinary search by the same reader, so consents and scopes
+apply to related records exactly as they do to any other.
+"""
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from p2pledger.fhir.directory_types import EQUIPMENT
+from p2pledger.gateway.concurrency import gather
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.r4 import Interface
+from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter
+from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.gateway.search.paging import WHOLE, Parameters
+from p2pledger.gateway.search.references import (
+    Name,
+    filters_for,
+    is_canonical,
+    name_of,
+    names_of_record,
+    referring_to,
+    short_searches,
+)
+from p2pledger.gateway.sources.merged import MergedReader, upstream_source
+from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
+from p2pledger.http.errors import RequestError
+
+SEARCHES_AT_ONCE = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Related:
+    """Some related records, which the gate has selected."""
+
+    records: Sequence[GrantedRecord] = ()
+    warnings: Sequence[str] = ()
+    skipped: Sequence[str] = ()
+    """The types that cannot be searched for this reader here. An empty name stands for unknown types."""
+
+    @staticmethod
+    def of(*parts: "Related | Page") -> "Related":
+        """Join the results of several searches, in their order."""
+        return Related(
+            [record for one in parts for record in one.records],
+            [text for one in parts for text in one.warnings],
+            [kind for one in parts if isinstance(one, Related) for kind in one.skipped],
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RelatedRecords:
+    """Follows references for one request. All methods raise RequestError.
+
+    Where a method takes a `patient`, it searches that patient's chart. With None, it searches across charts.
+    """
+
+    interface: Interface
+    records: RecordSource
+    query: RecordQuery
+    base: str | None
+    """The base URL of the records' absolute references."""
+
+    @property
+    def _may_list(self) -> bool:
+        is_for_one = self.query.caller.patient is not None or self.query.named_purpose == "BTG"
+        return self.interface.searches_across_charts and not is_for_one
+
+    def by_chart(
+        self, records: Sequence[GrantedRecord], patient: str | None
+    ) -> dict[str | None, Sequence[GrantedRecord]]:
+        """Group the results of a search for this patient, or for none, by where their related records are found."""
+        if patient is None and self._may_list:
+            return {None: records}
+        found = defaultdict[str | None, list[GrantedRecord]](list)
+        for record in records:  # A record may belong to a merged duplicate.
+            found[record.patient or patient or self.query.caller.patient].append(record)
+        return {**found}
+
+    # Forwards
+
+    async def targets(
+        self, referrers: Sequence[GrantedRecord], names: Iterable[Name], patient: str | None, filters: Parameters = ()
+    ) -> Related:
+        """Return the matching records with these names, which the referrers refer to."""
+        sent = {name_of(item): (one, item) for one in referrers for item in one.referenced}
+        by_type, attached = defaultdict[str, list[str]](list), list[GrantedRecord]()
+        for kind, name in sorted(set(names)):
+            if (pair := sent.get(f"{kind}/{name}")) is None or not self._types(kind):
+                by_type[kind].append(name)
+            elif LocalSearch.of(kind, filters).results([pair[1]], lambda item: item.resource):
+                attached.append(pair[0].attach(pair[1]))
+        steps = [partial(self._targets, referrers, kind, some, patient, filters) for kind, some in by_type.items()]
+        return Related.of(gate.select_granted(self.query, attached), *await gather(steps, SEARCHES_AT_ONCE))
+
+    async def equipment(
+        self, referrers: Sequence[GrantedRecord], kind: str, ids: Collection[str], filters: Parameters = ()
+    ) -> Related:
+        """Return those of these devices or schedules that belong to no patient."""
+        source = upstream_source(self.records)
+        if source is None or kind not in EQUIPMENT or not ids:
+            return Related()
+        return await _if_possible(partial(source.referenced, self.query, referrers, kind, ids, filters))
+
+    async def _targets(
+        self, referrers: Sequence[GrantedRecord], kind: str, names: list[str], patient: str | None, filters: Parameters
+    ) -> Related:
+        ids, source = [one for one in names if not is_canonical(one)], self._source_of(kind)
+        if not self._types(kind) or source not in ("chart", "directory"):
+            return Related(skipped=[kind])
+        if source == "directory":
+            urls = {(kind, one) for one in names if is_canonical(one)}
+            by_id = await _attempt(kind, partial(self.records.referenced, self.query, referrers, kind, ids, filters))
+            return Related.of(by_id, await self._by_url(kind, urls, filters))
+        if patient is None:
+            found = await self._across_charts(referrers, kind, [*filters_for(ids), *filters]) if ids else Related()
+        elif kind == "Patient":
+            found = await self._in_chart(kind, patient, filters) if patient in ids else Related()
+        else:
+            found = await self._in_chart(kind, patient, [*filters_for(ids), *filters]) if ids else Related()
+        shared = await self.equipment(referrers, kind, _missing(ids, found), filters)
+        found = Related.of(found, shared)
+        if not (left := _missing(ids, found)):
+            return Related(found.records, found.warnings)
+        if patient is None or not kind:
+            return found
+        return Related.of(found, await self._in_other_charts(kind, [*filters_for(left), *filters]))
+
+    async def _by_url(self, kind: str, urls: set[Name], filters: Parameters) -> Related:
+        if not urls or "url" not in PARAMETERS[kind]:
+            return Related()
+        parameters = [*filters_for(url for _, url in urls), *filters]
+        found = await _attempt(kind, partial(self.records.search_directory, self.query, kind, parameters, WHOLE))
+        named = [one for one in found.records if not urls.isdisjoint(names_of_record(one.item))]
+        return Related(named, found.warnings, found.skipped)
+
+    # Backwards
+
+    async def referrers(
+        self, targets: Sequence[GrantedRecord], kind: str, name: str, patient: str | None, filters: Parameters = ()
+    ) -> Related:
+        """Return the matching records of one type that refer to the targets by the search parameter `name`."""
+        parameter = PARAMETERS[kind][name]
+        targets = [one for one in targets if parameter.may_refer_to(one.item.resource_type)]
+        if not targets:
+            return Related()
+        if not self.query.caller.scopes.cover(kind, "s"):  # A read scope does not allow listing.
+            return Related(skipped=[kind])
+        parameters = [(name, ",".join(referring_to((one.item for one in targets), parameter))), *filters]
+        in_directory = partial(self.records.search_directory, self.query, kind, parameters, WHOLE)
+        if self._source_of(kind) == "directory":
+            return await _attempt(kind, in_directory)
+        has_patients = any(one.item.resource_type == "Patient" for one in targets)
+        if patient is None and has_patients and isinstance(self.records, MergedReader):
+            return await self._in_each_chart(targets, kind, parameters)  # Other sources answer only about one patient.
+        if patient is None and self._may_list:
+            return await self._across_charts(targets, kind, parameters)
+        found = Related(skipped=[kind]) if patient is None else await self._in_chart(kind, patient, parameters)
+        if kind in EQUIPMENT and self.interface.searches_across_charts and not has_patients:
+            return Related.of(found, await _if_possible(in_directory))
+        if has_patients and name not in ("patient", "subject", patient_filter(kind, "")[0]):
+            return Related.of(found, await self._in_other_charts(kind, parameters))  # She may be a mother or a payer.
+        return found
+
+    # Searching
+
+    async def _in_chart(self, kind: str, patient: str, parameters: Parameters) -> Related:
+        search = partial(self.records.search, self.query, self._types(kind), patient)
+        return Related.of(*[await _attempt(kind, partial(search, some, WHOLE)) for some in short_searches(parameters)])
+
+    async def _in_each_chart(self, records: Sequence[GrantedRecord], kind: str, parameters: Parameters) -> Related:
+        patients = dict.fromkeys(one.patient for one in records if one.patient is not None)
+        steps = [partial(self._in_chart, kind, patient, parameters) for patient in patients]
+        return Related.of(*await gather(steps, SEARCHES_AT_ONCE))
+
+    async def _across_charts(self, records: Sequence[GrantedRecord], kind: str, parameters: Parameters) -> Related:
+        """Search all charts at once, or those of these records one by one if the server insists on a patient."""
+        if not self._may_list:
+            return Related(skipped=[kind])
+        try:
+            return await _attempt(kind, partial(self.records.across_charts, self.query, kind, parameters, WHOLE))
+        except RequestError as failure:
+            if failure.fault is not SEARCH_REFUSED or all(one.patient is None for one in records):
+                raise
+        return await self._in_each_chart(records, kind, parameters)
+
+    async def _in_other_charts(self, kind: str, parameters: Parameters) -> Related:
+        source = upstream_source(self.records)
+        if source is None or not self._may_list:
+            return Related()
+        return await _if_possible(partial(source.across_charts, self.query, kind, parameters, WHOLE))
+
+    def _types(self, kind: str) -> list[str]:
+        """Return this type, or every chart type if it is empty, as far as the token covers them."""
+        named = (kind,) if kind else self.interface.chart_types
+        return [one for one in named if self.query.caller.scopes.show_type(one)]
+
+    def _source_of(self, kind: str) -> str | None:
+        served = self.interface.types.get(kind)
+        return "chart" if not kind else None if served is None else served.source
+
+
+def _missing(ids: Sequence[str], found: Related) -> list[str]:
+    present = {one.item.resource.get("id") for one in found.records}
+    return [one for one in ids if one not in present]
+
+
+async def _attempt(kind: str, search: Callable[[], Awaitable[Page]]) -> Related:
+    """Run a search, and note its type as skipped if it is not allowed or not served."""
+    try:
+        return Related.of(await search())
+    except RequestError as failure:
+        if failure.fault.status not in (403, 404):
+            raise
+        return Related(skipped=[kind])
+
+
+async def _if_possible(search: Callable[[], Awaitable[Page]]) -> Related:
+    """Run a search without a patient, which finds nothing on a server that searches only within charts."""
+    try:
+        return Related.of(await search())
+    except RequestError as failure:
+        if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM) and failure.fault.status != 404:
+            raise
+        return Related()

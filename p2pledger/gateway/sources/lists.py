@@ -1,0 +1,148 @@
+"""Search the upstream server across patients, as for a ward's stays, a day's appointments or a doctor's tasks.
+
+The server finds all matches, and each patient's consents then decide about her own. Totals and pages are cut from what
+is left. Hidden matches are not logged as denials, or one search for a common name would fill the logs of unrelated
+patients and use up the reader's quota of denials.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from p2pledger.fhir.directory_types import EQUIPMENT
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Opened, Page
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice
+from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.sources.directory import DirectoryRecords
+from p2pledger.gateway.sources.matches import Match, Matcher, Preview, is_allowed, opened
+from p2pledger.gateway.sources.withheld import (
+    SHARED_WITHHELD,
+    UNIDENTIFIED_WITHHELD,
+    may_mention,
+    mentionable_unidentified,
+)
+from p2pledger.gateway.upstream.charts import ChartRecord, place, search_type
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.http.errors import TOO_MANY, RequestError
+
+TOO_MANY_PATIENTS = replace(
+    TOO_MANY, text="This search finds the records of too many patients. Narrow it, for example by location or date."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Results:
+    """What a reader may see of a search's results."""
+
+    listed: Sequence[Match | GrantedRecord]
+    """The records of patients and the public ones, in the server's order."""
+    mentioned: Sequence[Match]
+    """The withheld records of which a warning tells."""
+    labelled: Sequence[ExtractedResource]
+    """The directory records that are shown only beside a record that refers to them."""
+    warnings: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class OverlayLists:
+    """Answers the searches of staff that name no patient. All methods raise RequestError."""
+
+    upstream: Upstream
+    matcher: Matcher
+    directory: DirectoryRecords
+    patients_max: int
+
+    async def search(
+        self, query: RecordQuery, requester: Requester, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
+        """Return a page. The chain decides about every patient of whom it tells anything, in one round."""
+        found = await search_type(self.upstream, resource_type, parameters)
+        items = found.items
+        if part.order is not None:  # Only the first page needs all results.
+            keys = {*part.keys, *_following(part).keys}
+            items = [item for item in items if name_of(item) in keys]
+        results = await self._results(query, requester, items, parameters)
+        has_total = _is_countable(results.listed, part)
+
+        async def open_page(
+            wanted: Sequence[Match | GrantedRecord], counted: Sequence[Match | GrantedRecord]
+        ) -> Opened:
+            told = counted if has_total or part.order is not None else _told_without_total(counted, part)
+            asked = [one for one in told if isinstance(one, Match)]
+            verdicts = await self.matcher.decide(query, (x for one in (*asked, *results.mentioned) for x in one.shares))
+            if not asked and part.count is not None:
+                await self.matcher.authoriser.timing.wait()
+            granted = opened([one for one in wanted if isinstance(one, Match)], verdicts)
+            refused = {one.key for one in asked if not is_allowed(one, verdicts)} - {one.key for one in wanted}
+            public = (one for one in wanted if isinstance(one, GrantedRecord))
+            return Opened([*granted.records, *public], granted.grants, refused)
+
+        page = await gate.select(query, results.listed, part, open_page)
+        page = page.with_warnings((*found.warnings, *results.warnings))
+        return replace(page, may_tell_total=has_total, spans_charts=True)
+
+    async def candidates(
+        self, query: RecordQuery, requester: Requester, resource_type: str, parameters: Parameters
+    ) -> Preview:
+        """Return what `search` would find and the labelled directory records, without asking the chain."""
+        found = await search_type(self.upstream, resource_type, parameters)
+        results = await self._results(query, requester, found.items, parameters)
+        return Preview([*(one.item for one in results.listed), *results.labelled], (*found.warnings, *results.warnings))
+
+    async def _results(
+        self, query: RecordQuery, requester: Requester, items: Sequence[ExtractedResource], parameters: Parameters
+    ) -> _Results:
+        placed, base = await place(self.upstream, items), self.upstream.base
+        if len({one.patient for one in placed.in_charts}) > self.patients_max:
+            raise RequestError(TOO_MANY_PATIENTS)
+        listing = await self.matcher.across_charts(query, requester, placed.in_charts)
+        directory = await self.directory.split_unowned(_within_limits(query, placed.in_directory))
+        mentioned = [one for one in listing.withheld if may_mention(one.item, one.patients, parameters, base)]
+        unidentified = mentionable_unidentified(_within_limits(query, placed.unidentified), parameters, base)
+        warnings = [*listing.warnings, *directory.warnings, *self.directory.unknown_labels(directory.labelled)]
+        warnings += [SHARED_WITHHELD] * bool(mentioned)
+        warnings += [UNIDENTIFIED_WITHHELD] * (False in await self.directory.labeller.are_marked(unidentified))
+        by_key: dict[str, Match | GrantedRecord] = {one.key: one for one in listing.matches}
+        by_key.update((one.key, one) for one in directory.public)
+        listed = [by_key[key] for key in map(name_of, items) if key in by_key]
+        return _Results(
+            listed, mentioned, [one for one in directory.labelled if one.resource_type in EQUIPMENT], warnings
+        )
+
+
+def _within_limits(query: RecordQuery, items: Sequence[ExtractedResource]) -> list[ExtractedResource]:
+    return [one.item for one in gate.within_limits(query, [ChartRecord(item, "") for item in items])]
+
+
+def _following(part: Slice) -> Slice:
+    """Return the place after a page. Whether it is taken decides if there is a link to a next page."""
+    return replace(part, start=part.start + (part.count or 0), count=1)
+
+
+def _is_countable(listed: Sequence[Match | GrantedRecord], part: Slice) -> bool:
+    """Return whether a total is told, which costs a log entry for each patient whom it counts.
+
+    A total tells whether a record matches the filters, so repeated counts can read its values. A long list gets none,
+    or a search for a common name would write to the logs of all who have that name.
+    """
+    is_asked_for = part.count == 0 and not any(one.item.resource_type == "Patient" for one in listed[:1])
+    return part.count is None or is_asked_for or _short_length(listed) == len(listed)
+
+
+def _short_length(listed: Sequence[Match | GrantedRecord]) -> int:
+    """Return how many of the first results make a list that still gets a total."""
+    patients = set[str]()
+    for number, one in enumerate(listed):
+        patients.update(share.patient for share in (one.shares if isinstance(one, Match) else ()))
+        if len(patients) > (PAGE if one.item.resource_type == "Patient" else PAGE_MAX):
+            return number
+    return len(listed)
+
+
+def _told_without_total(listed: Sequence[Match | GrantedRecord], part: Slice) -> Sequence[Match | GrantedRecord]:
+    """Return the results of which a page without a total tells: that the list is long, and that a page follows."""
+    return listed[: max(_short_length(listed), _following(part).start) + 1]
