@@ -6,7 +6,7 @@ This is for demonstrations only: one machine holds all keys, and anybody who can
 import dataclasses
 import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -43,7 +43,7 @@ OPEN, CLOSED = "Fidel_Bins", "Trenton_Turner"
 DOCTOR, PATIENT = "dr-weber", "patient"
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 """Genesis parameters that make proofs available within seconds. The defaults suit a long-running chain."""
-_SSN, _ID_ELSEWHERE = "http://hl7.org/fhir/sid/us-ssn", "4711"
+_SSN, _ID_ELSEWHERE, _WARD = "http://hl7.org/fhir/sid/us-ssn", "4711", "ward-7"
 _LIMITS = LimitsSection(request_s=50, decision_s=10, upstream_s=30)
 """One machine runs everything, and may be slow."""
 _TOKEN_S = 12 * 3600
@@ -109,6 +109,8 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
     behind, wallets = R4Server(), {name: Wallet(secrets.token_bytes(32)) for name in (OPEN, CLOSED)}
     patients = {str(behind.load(sample(name))): wallet for name, wallet in wallets.items()}
     async with trio.open_nursery() as nursery:
+        for resource in _ward(patients):
+            behind.put(resource)
         upstream = await served(nursery, behind.app()) + BASE
         port = await free_port()
         issuer = Issuer(f"http://127.0.0.1:{port}/r4")
@@ -126,7 +128,7 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
                     setup = await _with_records_in_vault(setup, upstream, patients)
                 await nursery.start(run, setup)
                 _write_tokens(folder, issuer, consenting)
-                yield issuer.audience, _examples(*patients)
+                yield issuer.audience, _examples(*patients, has_lists=not vault)
                 nursery.cancel_scope.cancel()
 
 
@@ -158,6 +160,20 @@ async def _second_hospital(
             nursery.cancel_scope.cancel()
 
 
+def _ward(patients: Iterable[str]) -> Iterator[dict[str, Any]]:
+    """Yield a ward, and a current stay on it for each patient."""
+    yield {"resourceType": "Location", "id": _WARD, "name": "Ward 7"}
+    for number, patient in enumerate(patients, 1):
+        yield {
+            "resourceType": "Encounter",
+            "id": f"stay-{number}",
+            "status": "in-progress",
+            "class": {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "IMP"},
+            "subject": {"reference": f"Patient/{patient}"},
+            "location": [{"location": {"reference": f"Location/{_WARD}"}}],
+        }
+
+
 def _visit_elsewhere(patient: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return the second hospital's records of a patient: it shares only his social security number with the first."""
     number = [one for one in patient["identifier"] if one["system"] == _SSN]
@@ -185,8 +201,15 @@ def _write_tokens(folder: Path, issuer: Issuer, patient: str) -> None:
         (folder / who).write_text(f"Authorization: Bearer {token}\n")
 
 
-def _examples(consents: str, does_not: str) -> list[Example]:
+def _examples(consents: str, does_not: str, *, has_lists: bool) -> list[Example]:
     """Return the sample requests, given the ids of the patient who consents and the one who does not."""
+    ward = Example(
+        DOCTOR,
+        f"Encounter?location=Location/{_WARD}&status=in-progress&_include=Encounter:patient",
+        200,
+        "The doctor lists a ward. Both patients are on it, but only the one who has consented is shown and counted",
+        "stay-1",
+    )
     return [
         Example(
             DOCTOR,
@@ -209,6 +232,7 @@ def _examples(consents: str, does_not: str) -> list[Example]:
             403,
             "Another patient has not consented, so the doctor is refused. The refusal is logged too",
         ),
+        *([ward] if has_lists else []),
         Example(
             PATIENT,
             f"AuditEvent?patient={consents}",

@@ -47,6 +47,7 @@ OVERLAY_ONLY = (
     "Observation?patient=ann&value-quantity=gt50",
     "Observation?patient=ann&_lastUpdated=lt2001-01-01",
     "Observation/ann-observation-0/_history/1",
+    "Patient?_has:Observation:patient:_id=ann-observation-0",
     "Binary/letter",
     "Provenance/of-ann",
     "Organization?name=Harbour",
@@ -56,9 +57,7 @@ OVERLAY_ONLY = (
     *(f"{kind}?patient=ann&_revinclude=Provenance:target" for kind in FIRST),
 )
 REFUSED = (
-    ("GET", "Observation?patient=ann&encounter.status=finished", 400),
-    ("GET", "Patient?_has:Observation:patient:code=c0", 400),
-    ("GET", "Observation?code=c0", 400),
+    ("GET", "Observation?patient=ann&_content=pulse", 400),
     ("GET", "Patient?identifier=urn:example:chart-number|none", 403),
     ("GET", "Patient/ann?_format=ttl", 406),
     ("DELETE", "Flag/ann-flag-0", 405),

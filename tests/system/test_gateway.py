@@ -21,7 +21,7 @@ def test_the_trial_prints_requests_that_work() -> None:
     command = [sys.executable, "-m", "p2pledger", "gateway", "try", "--once"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
     assert done.returncode == 0, done.stderr
-    assert sum(line.startswith("curl -H @") for line in done.stdout.splitlines()) == 4
+    assert sum(line.startswith("curl -H @") for line in done.stdout.splitlines()) == 5
 
 
 async def test_a_chart_in_a_vault_reads_as_fhir(tmp_path: Path) -> None:

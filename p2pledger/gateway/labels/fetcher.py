@@ -12,8 +12,8 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
-from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_examined
 from p2pledger.fhir.directory_types import DIRECTORY
+from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_examined
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW

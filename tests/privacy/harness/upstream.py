@@ -155,7 +155,10 @@ class UpstreamServer:
         if name in _TOKENS:
             return any(_is_token(one, value) for one in _at(resource, _TOKENS[name]))
         name, _, modifier = name.partition(":")
-        references = _at(resource, _REFERENCES.get(f"{kind}.{name}") or _REFERENCES[name])
+        element = _REFERENCES.get(f"{kind}.{name}") or _REFERENCES.get(name)
+        if element is None and re.fullmatch(r"[A-Z]\w+/[\w.-]+", value):
+            return False  # `_revinclude=*` tries every reference, also those that no generated record has.
+        references = _at(resource, element or _REFERENCES[name])
         if modifier == "identifier":
             return any(_is_token(one.get("identifier", {}), value) for one in references)
         return any(re.search(f"(^|/){re.escape(value)}($|/_history)", one.get("reference", "")) for one in references)
