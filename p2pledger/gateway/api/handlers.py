@@ -17,7 +17,7 @@ from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import reserve
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
-_BAD_ENCODING = Fault(415, "not-supported", "The body must be plain, or compressed as one whole gzip stream.")
+_BAD_ENCODING = Fault(400, "invalid", "The body is not one whole gzip stream, as its Content-Encoding says.")
 Authenticate = Callable[[Request, str | None, Permission], Awaitable[RecordQuery]]
 """Authenticates a request and checks its scope. Without a type, the scope is checked later, for each record."""
 
@@ -48,9 +48,9 @@ async def read_body(request: Request, bytes_max: int) -> bytes:
 
 async def read_resource(request: Request, bytes_max: int) -> bytes:
     """Read a resource in JSON or XML, which may be compressed, and return it as JSON. Raises RequestError."""
-    data, encoding = await read_body(request, bytes_max), request.headers.get("content-encoding", "identity").lower()
-    if encoding != "identity":
-        data = _decompressed(data, encoding, bytes_max)
+    data = await read_body(request, bytes_max)
+    if request.headers.get("content-encoding", "").lower() == "gzip":
+        data = _decompressed(data, bytes_max)
     if not is_xml(request.headers.get("content-type", "")) or data.lstrip()[:1] in (b"", b"{"):
         return data
     from p2pledger.gateway.formats import fhir_xml  # Most gateways never need to load lxml.
@@ -62,7 +62,7 @@ async def read_resource(request: Request, bytes_max: int) -> bytes:
         raise RequestError(Fault(400, "invalid", f"The body is not a FHIR resource in XML: {error}.")) from error
 
 
-def _decompressed(data: bytes, encoding: str, bytes_max: int) -> bytes:
+def _decompressed(data: bytes, bytes_max: int) -> bytes:
     stream = zlib.decompressobj(wbits=31)
     try:
         plain = stream.decompress(data, bytes_max + 1)
@@ -70,7 +70,7 @@ def _decompressed(data: bytes, encoding: str, bytes_max: int) -> bytes:
         raise RequestError(_BAD_ENCODING) from error
     if len(plain) > bytes_max:
         raise RequestError(_TOO_LONG)
-    if encoding != "gzip" or not stream.eof or stream.unused_data:
+    if not stream.eof or stream.unused_data:
         raise RequestError(_BAD_ENCODING)
     reserve(len(plain))
     return plain

@@ -79,7 +79,7 @@ class Patch:
 
 _JSON_PATCH_ERRORS = (
     *(jsonpatch.JsonPatchException, jsonpointer.JsonPointerException),
-    *(TypeError, ValueError, LookupError, RecursionError),
+    *(AttributeError, TypeError, ValueError, LookupError, RecursionError),
 )
 
 

@@ -26,6 +26,7 @@ from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported
+from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.references import addresses_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -93,10 +94,10 @@ class ConditionLocks:
         self._locks: WeakValueDictionary[_Condition, trio.Lock] = WeakValueDictionary()
 
     @asynccontextmanager
-    async def holding(self, requests: Sequence[WriteRequest], base: str) -> AsyncIterator[None]:
+    async def holding(self, requests: Sequence[WriteRequest], bases: Sequence[str]) -> AsyncIterator[None]:
         """Hold the locks of these requests. They are taken in one order, so that no two requests block each other."""
         async with AsyncExitStack() as stack:
-            for condition in sorted({_condition_of(one, base) for one in requests if one.condition is not None}):
+            for condition in sorted({_condition_of(one, bases) for one in requests if one.condition is not None}):
                 await stack.enter_async_context(self._locks.setdefault(condition, trio.Lock()))
             yield
 
@@ -108,8 +109,6 @@ class Conditions:
     records: OverlayReader
     interface: Interface
     query: RecordQuery
-    base: str
-    """The gateway's public base URL."""
     _targets: dict[str, str] = field(default_factory=dict)
     """The `Type/id` that stands for the temporary id of each entry whose condition has matched."""
     _entries: dict[_Condition, str] = field(default_factory=dict)
@@ -127,6 +126,7 @@ class Conditions:
         requests = self._named_for_each_other(sent)
         requests = await self._with_references(requests, lambda kind: kind == "Patient")
         waiting = [place for place, one in enumerate(requests) if one.condition is not None]
+        self._count_searches(len(waiting))
         while waiting:
             ready = self._ready(requests, waiting)
             for place, one in zip(ready, await for_each([requests[at] for at in ready], self._match), strict=True):
@@ -191,6 +191,11 @@ class Conditions:
             caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, "s"), is_listing=True))
         return replace(self.query, caller=caller, trail=self.query.trail.fork(), may_lease=True)
 
+    def _count_searches(self, count: int) -> None:
+        self._searches += count
+        if self._searches > CONDITIONS_MAX:
+            raise RequestError(_TOO_MANY)
+
     # The conditions of requests
 
     def _named_for_each_other(self, sent: Sequence[WriteRequest]) -> list[WriteRequest]:
@@ -242,9 +247,6 @@ class Conditions:
         return replace(request, identifier=identifier, data=data)
 
     async def _only_match(self, condition: _Condition, patient: str | None) -> ExtractedResource | None:
-        self._searches += 1
-        if self._searches > CONDITIONS_MAX:
-            raise RequestError(_TOO_MANY)
         if patient in self._new_patients:
             return None
         page = await self.search(*condition, patient)
@@ -255,14 +257,12 @@ class Conditions:
         return next(iter(page.items), None)
 
     def _condition(self, request: WriteRequest) -> _Condition:
-        text = (request.condition or "").replace(f"{self.records.upstream.base}/", "")
-        return _condition_of(replace(request, condition=text), self.base)
+        return _condition_of(request, self.records.upstream.bases)
 
     def _temporary_ids(self, request: WriteRequest) -> list[str]:
         """Return the entries that a request's condition refers to."""
-        (kind, parameters), types = self._condition(request), self.interface.types
-        known = types[kind].parameters if kind in types else {}
-        return [value for name, value in parameters if known.get(name) == "reference" and value.startswith("urn:uuid:")]
+        kind, parameters = self._condition(request)
+        return [value for name, value in parameters if _is_reference(kind, name) and value.startswith("urn:uuid:")]
 
     def _patient_of(self, item: ExtractedResource | None, kind: str) -> str | None:
         """Return the patient in whose chart to look for a record of this type, on behalf of `item`."""
@@ -282,6 +282,7 @@ class Conditions:
             for one in requests
         ]
         distinct = [*dict.fromkeys(search for one in searches for search in one.values())]
+        self._count_searches(len(distinct))
         found = dict(zip(distinct, await for_each(distinct, self._target), strict=True))
         return [
             _with_targets(request, {address: found[search] for address, search in own.items()})
@@ -316,17 +317,27 @@ def _may_be_new_patient(request: WriteRequest) -> bool:
     return request.resource_type == "Patient" and request.full_url.startswith("urn:uuid:") and not request.identifier
 
 
-def _condition_of(request: WriteRequest, base: str) -> _Condition:
+def _condition_of(request: WriteRequest, bases: Sequence[str]) -> _Condition:
     """Parse a condition. It has only filters, and none without a value, which a search would ignore."""
     kind = request.resource_type
-    text = (request.condition or "").removeprefix(base).lstrip("/").removeprefix(f"{kind}?").lstrip("?")
+    text = _relative(request.condition or "", bases).lstrip("/").removeprefix(f"{kind}?").lstrip("?")
     pairs = [pair for pair in parse_qsl(text, keep_blank_values=True) if pair[0] not in ("_format", "_pretty")]
     if not pairs or not all(value for _, value in pairs):
         raise RequestError(_EMPTY)
     for name, _ in pairs:
         if name.startswith("_") and name.partition(":")[0] not in _COMMON_FILTERS:
             raise unsupported(name)
-    return kind, tuple(sorted((name, value.removeprefix(f"{base}/")) for name, value in pairs))
+    return kind, tuple(sorted((name, _relative(x, bases) if _is_reference(kind, name) else x) for name, x in pairs))
+
+
+def _is_reference(kind: str, parameter: str) -> bool:
+    name, _, modifier = parameter.partition(":")
+    defined = PARAMETERS.get(kind, {}).get(name)
+    return defined is not None and defined.kind == "reference" and modifier != "identifier"
+
+
+def _relative(address: str, bases: Sequence[str]) -> str:
+    return next((address.removeprefix(f"{one}/") for one in bases if address.startswith(f"{one}/")), address)
 
 
 def _with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequest:

@@ -133,7 +133,7 @@ class OverlayWriter:
     async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update, patch or delete one record, and record that in its patient's log."""
         request = replace(request, data=self._with_upstream_urls(request.data))
-        async with self._locks.holding([request], self.base):
+        async with self._locks.holding([request], self.upstream.bases):
             plan = await self._plan(query, [request])
             if not plan.writes:
                 return Stored(plan.requests[0].identifier, plan.requests[0].match, is_new=False)
@@ -154,7 +154,7 @@ class OverlayWriter:
             raise RequestError(NO_METHOD)
         interface, sent = OVERLAY.with_deletes(self.deletes.types), SentBundle.parse(self._with_upstream_urls(data))
         requests = [write_request(one, interface, self.upstream.base) for one in sent.entry]
-        async with self._locks.holding(requests, self.upstream.base):
+        async with self._locks.holding(requests, self.upstream.bases):
             plan = await self._plan(query, requests)
             stored = dict(zip(plan.writes, await self._send_all(query, plan, files), strict=True))
         results = [
@@ -207,7 +207,7 @@ class OverlayWriter:
         """Resolve the conditions of a request's writes, and check each write. Nothing is stored yet."""
         if not all(query.caller.scopes.cover(one.resource_type, PERMISSIONS[one.method]) for one in sent):
             raise RequestError(NO_SCOPE)
-        conditions = Conditions(self.records, await self.offered(OVERLAY), query, self.base)
+        conditions = Conditions(self.records, await self.offered(OVERLAY), query)
         requests = await conditions.resolve(sent)
         waiting = [(place, one) for place, one in enumerate(requests) if one.method != "POST" or not one.identifier]
         writes, new, siblings = dict[int, _Write](), set[str](), dict[str, str | None]()
@@ -286,12 +286,13 @@ class OverlayWriter:
         self, query: RecordQuery, item: ExtractedResource, siblings: Mapping[str, str | None]
     ) -> str | None:
         """Return the one patient whom a record is about, or None if it belongs to the directory."""
-        kind, owners = item.resource_type, {*self.upstream.owners(item)}
+        kind, owners, stored = item.resource_type, {*self.upstream.owners(item)}, set[tuple[str, str]]()
         for address in values_at(item.resource, ["target", "reference"]) if kind == "Provenance" else ():
             if isinstance(address, str) and address in siblings:
-                owners |= {siblings[address] or ""} - {""}
-            elif (target := target_of(address, self.upstream.base)) is not None and target[0] != "Patient":
-                owners.update(*map(self.upstream.owners, await self._require_visible(query, {target})))
+                owners.update(filter(None, [siblings[address]]))
+            elif (target := target_of(address, self.upstream.base)) and target[0] in OVERLAY.chart_types:
+                stored |= {target} if target[0] != "Patient" else set()
+        owners.update(*map(self.upstream.owners, await self._require_visible(query, stored)))
         is_directory = OVERLAY.types[kind].source == "directory"
         if not owners and (is_directory or kind in SHARED_THINGS):
             return None

@@ -84,9 +84,12 @@ async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
     assert (await send(place, "PUT", "Observation?identifier=8", result | HIV)).status_code == 403
     for query in ("", "identifier=", "identifier=7&_count=1", "identifier=7&encounter.status=finished", "colour=red"):
         assert (await send(place, "PUT", f"Observation?{query}", result)).status_code == 400, query
+    local = {"system": f"{place.running.upstream.base}/numbers", "value": "9"}  # It is no address of a record.
+    place.behind.put(result | {"id": "local", "identifier": [local], **FIRST})
+    assert (await send(place, "PATCH", f"Observation?identifier={local['system']}|9", AMEND)).status_code == 200
     place.behind.put(result | {"id": "twin"})
     assert (await send(place, "PUT", path, result)).status_code == 412
-    assert sum(kind == "Observation" for kind, _ in place.behind.records) == 3
+    assert sum(kind == "Observation" for kind, _ in place.behind.records) == 4
 
 
 async def test_a_conditional_reference_leads_to_one_visible_record(place):
@@ -192,7 +195,7 @@ async def test_the_directory_can_be_changed_unless_that_would_lift_a_label(place
     for one in (numbered("Medication", "1", id="drug", code=ritonavir, **FIRST), role):
         place.behind.put(one)
     place.behind.put({"resourceType": "Location", "id": "ward", **HIDDEN})
-    for kind in ("Practitioner",):
+    for kind in ("Practitioner", "Device"):
         made = [await send(place, "PUT", f"{kind}?identifier=1", numbered(kind, "1")) for _ in "12"]
         assert [one.status_code for one in made] == [201, 200], kind
     changes = [
