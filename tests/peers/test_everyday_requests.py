@@ -38,7 +38,7 @@ READS = {
         "Patient/bea?_summary=true": 1,
         "Patient/bea/_history?_count=1": 1,
         "Patient/bea/$everything?start=2024-01-01&end=2024-12-31&_type=Immunization": 3,
-        "Composition/letter/$document": 4,
+        "Composition/letter/$document": 5,
         "ImagingStudy?patient=bea&_include=ImagingStudy:endpoint": 2,
         "Questionnaire?url=urn:example:intake": 1,
         "ValueSet/heights/$expand": 400,

@@ -75,7 +75,7 @@ def _patients() -> Iterator[Resource]:
             f"Patient/{name}",
             active=True,
             identifier=[{"system": MRN, "value": f"M-{name}"}],
-            name=[{"family": "Example", "given": [name.title()]}],
+            name=[{"family": "Walker", "given": [name.title()]}],
             telecom=[{"system": "phone", "value": f"555-010{number}"}],
             gender="male" if name == "carl" else "female",
             address=[{"postalCode": "22222" if name == "dora" else "11111"}],

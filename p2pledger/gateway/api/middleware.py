@@ -14,6 +14,7 @@ import trio
 from prometheus_client import CollectorRegistry, Histogram
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
@@ -25,6 +26,7 @@ from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_F
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
+_TYPE_WITH_SLASH = re.compile(r"/[A-Z][A-Za-z]+/$")
 _REQUEST_ID = re.compile(r"[!-~]{1,200}")
 _DISCONNECTED = Fault(400, "invalid", "The client disconnected before the request was complete.")
 """This fault only appears in the log and the metrics, since the client is no longer there to receive it."""
@@ -107,6 +109,16 @@ class Middleware:
         elif fault.status == 401:
             _log.info("token_refused", reason=details.get("reason", fault.text))
         return fault
+
+
+def without_trailing_slash(app: ASGIApp) -> ASGIApp:
+    """Serve `Type/` as `Type`. Many clients do not follow a redirect, or drop their token when they do."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        path = scope.get("path", "")
+        await app({**scope, "path": path[:-1]} if _TYPE_WITH_SLASH.search(path) else scope, receive, send)
+
+    return serve
 
 
 async def _refusal(request: Request, fault: Fault) -> HttpReply:

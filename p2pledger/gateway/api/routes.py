@@ -8,13 +8,14 @@ from urllib.parse import parse_qsl, urlencode
 
 import trio
 from starlette.applications import Starlette
+from starlette.middleware import Middleware as AsgiMiddleware
 from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
-from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.middleware import Handler, Middleware, without_trailing_slash
 from p2pledger.gateway.api.record_operations import NO_TYPE_HISTORY, RecordOperations
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.files import binary_reply
@@ -76,6 +77,7 @@ class FhirApi:
         """Return an application that serves all routes below a path."""
         return Starlette(
             routes=self.routes(path, middleware),
+            middleware=[AsgiMiddleware(without_trailing_slash)],
             exception_handlers={404: middleware.no_route, 405: middleware.no_route},
         )
 
