@@ -1,6 +1,6 @@
 """The requests of a hospital's everyday applications get the same answers from the gateway as from HAPI's JPA server.
 
-Every patient consents to everything. A request in `REFUSED` must get an OperationOutcome, and the manual says why.
+Every patient consents to everything.
 """
 
 import json
@@ -21,6 +21,8 @@ pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 
 _WEIGHTS = f"Observation?patient=bea&code={WEIGHT}"
 _STAYS = "Encounter?location=Location/north&status=in-progress"
+_IN_A_PERIOD = "Patient/bea/$everything?start=2024-01-01&end=2024-12-31&_type=Immunization"
+"""Neither server applies the period. The gateway says so in a warning."""
 READS = {
     "apps": {
         f"Observation?patient=bea&code={LOINC}|{WEIGHT},{LOINC}|{HEIGHT},{LOINC}|{PRESSURE}&_count=100": 8,
@@ -37,7 +39,7 @@ READS = {
         f"Patient/bea/Observation?code={WEIGHT}": 400,
         "Patient/bea?_summary=true": 1,
         "Patient/bea/_history?_count=1": 1,
-        "Patient/bea/$everything?start=2024-01-01&end=2024-12-31&_type=Immunization": 3,
+        _IN_A_PERIOD: 3,
         "Composition/letter/$document": 5,
         "ImagingStudy?patient=bea&_include=ImagingStudy:endpoint": 2,
         "Questionnaire?url=urn:example:intake": 1,
@@ -100,8 +102,6 @@ READS = {
     },
 }
 """Each request with the number of resources in HAPI's answer, or with the status of its refusal."""
-REFUSED: dict[str, int] = {}
-"""The requests that the gateway refuses although HAPI answers them, or with another status."""
 EXPORTS = {
     "_type=Patient,Task": {"Patient/bea", "Patient/carl", "Task/bea-task", "Task/carl-task"},
     "_type=CareTeam&_outputFormat=application/fhir+ndjson": {"CareTeam/bea-team", "CareTeam/carl-team"},
@@ -134,7 +134,9 @@ async def test_a_read_finds_what_hapi_finds(hapi: Server, gateway: Server, group
     expected = {path: await hapi.get(path) for path in READS[group]}
     assert {path: _size(one) for path, one in expected.items()} == READS[group]
     found = {path: await gateway.get(path) for path in expected}
-    different = [path for path in expected if found[path] != REFUSED.get(path, expected[path])]
+    if _IN_A_PERIOD in found:
+        assert found[_IN_A_PERIOD].pop()["resourceType"] == "OperationOutcome"
+    different = [path for path in expected if found[path] != expected[path]]
     assert not different, "\n".join(f"{path}: {found[path]!s:.300}, not {expected[path]!s:.300}" for path in different)
 
 
