@@ -12,7 +12,7 @@ from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis, Signature
-from p2pledger.vault.summary_wire import Coverage, Windows
+from p2pledger.vault.summary_wire import Coverage, RecordOrigin, Windows
 
 
 class DraftProxyRead(Record, frozen=True, tag=267):
@@ -20,6 +20,7 @@ class DraftProxyRead(Record, frozen=True, tag=267):
 
     pid: Bytes16
     windows: Windows
+    """As in `ListSummaryPage`."""
 
 
 class DraftedAccess(Record, frozen=True):
@@ -36,6 +37,7 @@ class ProxyReadReply(Record, frozen=True, tag=267):
     accesses: tuple[DraftedAccess, ...]
     windows: tuple[tuple[tuple[RecordRef, ...], bool, Coverage], ...]
     """The fields of `WindowContent`."""
+    origins: tuple[RecordOrigin, ...]
 
 
 class ListNotesAsProxy(Record, frozen=True, tag=268):

@@ -29,10 +29,10 @@ from p2pledger.records.reader import ask_for
 from p2pledger.records.staff_access import SESSION_MS
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from p2pledger.vault.custodian_wire import AllowedPart
+from p2pledger.vault.custodian_wire import AllowedPart, SummaryPageReply
 from p2pledger.vault.portal_wire import ReaderNote, ReaderNotesReply
 from p2pledger.vault.proxy_wire import DraftedAccess, DraftProxyRead, ListNotesAsProxy, ProxyReadReply, ProxyRequest
-from p2pledger.vault.summary_wire import ListPage
+from p2pledger.vault.summary_wire import ListPage, ListSummaryPage
 from p2pledger.wallet.keyring import Custodian, PersonKeys
 
 
@@ -77,11 +77,13 @@ class ProxyRequests:
     async def _draft_read(self, caller: Identity, proxy: Proxy, request: DraftProxyRead) -> ProxyReadReply:
         purpose: Purpose = "FAMRQT" if proxy.terms.kind == "parent" else "PWATRNY"
         ledger, pid = self.ledger(), request.pid
-        listing = ListPage(caller.organisation, pid, purpose, request.windows)
+        listing = ListSummaryPage(caller.organisation, pid, purpose, request.windows)
         query = CoverageQuery(ledger, self.custodian, self.cards, caller.key, caller.organisation, purpose)
         page = await self.lists.page(caller.key, listing, await query.of(pid))
+        assert isinstance(page, SummaryPageReply)
         accesses = [await trio.to_thread.run_sync(self._drafted, listing, part) for part in page.parts]
-        return ProxyReadReply(tuple(accesses), tuple((one.records, one.has_more, one.coverage) for one in page.windows))
+        windows = tuple((one.records, one.has_more, one.coverage) for one in page.windows)
+        return ProxyReadReply(tuple(accesses), windows, page.origins)
 
     def _drafted(self, listing: ListPage, allowed: AllowedPart) -> DraftedAccess:
         """Build a request with throwaway keys, whose parts the proxy's browser replaces with its own."""

@@ -16,7 +16,7 @@ from p2pledger.vault.proxy_wire import (
     ProxyChangesReply,
     ProxyReadReply,
 )
-from p2pledger.vault.summary_wire import RecordWindow
+from p2pledger.vault.summary_wire import LATEST, RecordWindow
 from p2pledger.vault.wire import Done
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import Ward
@@ -71,6 +71,8 @@ async def test_each_request_needs_its_power_and_a_limit_hides_records_and_names(
         assert (await ask(ListNotesAsProxy(PID), ReaderNotesReply)).notes == (HERS, THEIRS)
         signs(PATIENT, ProxyLimit(PID, CARER, "withheld"))
         assert await readable() == (normal, "limited") and normal < set(ward.chart.refs)
+        latest = await ask(DraftProxyRead(PID, (RecordWindow((LATEST,), (), 0, 500),)), ProxyReadReply)
+        assert set() < set(latest.windows[0][0]) == {one.ref for one in latest.origins} <= normal
         assert (await ask(ListNotesAsProxy(PID), ReaderNotesReply)).notes == (THEIRS,)
         assert await is_refused(ListCards(PID), CardsReply)
         assert await is_refused(ListProxyChanges(id16("Tal")), ProxyChangesReply)

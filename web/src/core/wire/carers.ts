@@ -4,6 +4,7 @@ import { type Bytes } from '../bytes'
 import { boolean, bytes16, bytes32, integer, list, nullable, oneOf, record, tagged, tuple } from '../decoding'
 import { bytes } from '../rows'
 import { decodeAccessRequest, type AccessRequest } from './access'
+import { decodeRecordOrigin, type RecordOrigin } from './summary'
 import { decodeRecordRef, type RecordRef } from './vault'
 
 /** `p2pledger.network.patient_api.Appointment` */
@@ -106,8 +107,10 @@ export interface ProxyReadReply {
   tag: 267
   accesses: Array<DraftedAccess>
   windows: Array<[Array<RecordRef>, boolean, 'full' | 'limited' | 'none']>
+  origins: Array<RecordOrigin>
 }
 export const decodeProxyReadReply = tagged<ProxyReadReply>(267, {
   accesses: list(decodeDraftedAccess),
   windows: list(tuple(list(decodeRecordRef), boolean, oneOf('full', 'limited', 'none'))),
+  origins: list(decodeRecordOrigin),
 })

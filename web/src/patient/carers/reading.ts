@@ -71,11 +71,20 @@ async function requestWindows(appointment: Appointment, windows: readonly Value[
     accesses.push({ ...access, sealed: await atVault((vault) => fetchSealed(vault, access)) })
   }
 
+  const origins = new Map(
+    reply.origins.map(({ ref, server, name, links }) => [
+      keyOf(sourceOf(ref)),
+      { server, name, links: new Map(links) },
+    ]),
+  )
+
   async function open(refs: Row): Promise<SourceRecord[]> {
     const [keys, records] = [new Set(refs.map(keyOf)), [] as SourceRecord[]]
     for (const access of accesses) {
       const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(ref)))
-      for await (const record of openRecords(ledger, persona, { ...access, sealed })) records.push(fromVault(record))
+      for await (const record of openRecords(ledger, persona, { ...access, sealed })) {
+        records.push(fromVault({ ...record, origin: origins.get(recordKey(record.batch, record.index)) }))
+      }
     }
     return records
   }
