@@ -9,16 +9,16 @@ const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
 /** Areas that are a download of their own, for the screens that need them. */
 export const LOADED_APART = ['clinical', 'consents', 'network', 'sources']
+/** Areas that come in the download of another, because the same screens need them. */
+const LOADED_WITH: Record<string, string[]> = { consents: ['block', 'carers', 'freeze', 'help', 'signin', 'trust'] }
 /** Areas that the patient's screens do not use, or load apart. */
-const NOT_IN_PAGES = ['accounting', 'carers', 'effects', 'signin', 'staff', 'terms', 'wallet', ...LOADED_APART]
+const NOT_IN_PAGES = ['accounting', 'effects', 'staff', 'terms', 'wallet', ...LOADED_APART, ...Object.values(LOADED_WITH).flat()]
 const PLACEHOLDER = /\{(\w+)\}/g
 const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
 
 const readArea = (area: string, language: string): Sentences => JSON.parse(readFileSync(new URL(`${area}/${language}.json`, CATALOGUE), 'utf8'))
 const staffSentencesIn = (language: string): Sentences => ({ ...readArea('staff', language), terms: readArea('terms', language) })
 
-/** The areas that come in the download of another, because the same screens need them. */
-const LOADED_WITH: Record<string, string[]> = { consents: ['carers', 'signin'] }
 const sentencesApart = (area: string, language: string): Sentences => ({ ...readArea(area, language), ...Object.fromEntries((LOADED_WITH[area] ?? []).map((one) => [one, readArea(one, language)])) })
 
 /** Return the patient's sentences by area, with those of `common` at the top level. */

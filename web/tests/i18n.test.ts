@@ -5,7 +5,7 @@ import english from '../src/words/en'
 import french from '../src/words/fr'
 
 test('sentences take their values in the order of the English one', () => {
-  expect(english.trust.named(2, 3)).toMatch(/^2 of 3 people/)
+  expect(english.lost.answers(2, 3)).toBe('Answers: 2 of 3')
   expect(compiled('{a} to {b}', '{b} von {a}', 'de')).toBe('(a: string | number, b: string | number): string => `${b} von ${a}`')
 })
 

@@ -31,12 +31,12 @@
 {#if deskRecovery?.dueMs}
   <div class="note alarm" role="alert">
     <p>{about}{words.device.deskMoving(shown.moment(deskRecovery.dueMs))}</p>
-    <Unlock action={words.trust.veto} tone="danger" isFolded use={() => patient.sign(allowDeskRecovery(pid, true))} />
+    <Unlock action={words.device.veto} tone="danger" isFolded use={() => patient.sign(allowDeskRecovery(pid, true))} />
   </div>
 {/if}
 {#if recovery}
   <div class="note alarm" role="alert">
-    <p>{about}{words.trust.moving(shown.moment(recovery.dueMs))}</p>
-    {#if !recovery.isBeyondVeto}<Unlock action={words.trust.veto} tone="danger" isFolded use={() => patient.sign(veto(pid, recovery.id))} />{/if}
+    <p>{about}{words.device.moving(shown.moment(recovery.dueMs))}</p>
+    {#if !recovery.isBeyondVeto}<Unlock action={words.device.veto} tone="danger" isFolded use={() => patient.sign(veto(pid, recovery.id))} />{/if}
   </div>
 {/if}

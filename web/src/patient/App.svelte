@@ -116,7 +116,7 @@
           <a href="#start">{words.back}</a>
         {:else}
           {#if found.step !== 'recovery'}<a href="#claim">{words.start.ways.code}</a>{/if}
-          <a href="#help">{words.help.title}</a> <a href="#device">{words.nav.device}</a>
+          <a href="#help">{words.links.help}</a> <a href="#device">{words.nav.device}</a>
         {/if}
       </nav>
     </main>

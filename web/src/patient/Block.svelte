@@ -5,6 +5,7 @@
   import Choice from '../parts/Choice.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { consentWords } from './consent-words'
   import { ConsentNames } from './consent-names.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
@@ -15,7 +16,7 @@
   import Where from './Where.svelte'
 
   const { person, patient }: { person: Person; patient: Patient } = $props()
-  const told = words.block
+  const told = consentWords.block
   // svelte-ignore state_referenced_locally
   const names = new ConsentNames(person).followVaults()
   let whom = $state<string>()

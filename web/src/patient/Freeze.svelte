@@ -8,6 +8,7 @@
   import { type Ledger } from '../ledger'
   import Choice from '../parts/Choice.svelte'
   import { DAY_MS, shown, words } from '../words'
+  import { consentWords } from './consent-words'
   import { handIn } from './freezing'
   import { type Ward, cardInForce, guardianshipAt } from './guarding'
   import ShareLink from './ShareLink.svelte'
@@ -15,7 +16,7 @@
 
   /** `others`: what other guardians have signed, all about the same freeze. */
   const { ledger, ward, others }: { ledger: Ledger; ward: Ward; others: readonly Approval[] } = $props()
-  const told = words.freeze
+  const told = consentWords.freeze
   const SPANS_MS = [DAY_MS, 7 * DAY_MS, 28 * DAY_MS]
   const answers = { ...Object.fromEntries(SPANS_MS.map((ms) => [`${ms}`, shown.span(ms)])), end: told.end }
   const { name } = $derived(ward)

@@ -14,6 +14,7 @@
   import { Task } from '../parts/task.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { consentWords } from './consent-words'
   import Freeze from './Freeze.svelte'
   import { type Ward, cardInForce, keepCard, loadWards } from './guarding'
   import OtherPortals from './OtherPortals.svelte'
@@ -32,7 +33,7 @@
     | { kind: 'answer file'; text: string }
 
   const { ledger, link = '' }: { ledger: Ledger; link?: string } = $props()
-  const told = words.help
+  const told = consentWords.help
   const { chain } = $derived(ledger)
   const opening = new Task()
 
@@ -97,7 +98,7 @@
   }
 </script>
 
-<Title text={told.title} lead={step || link ? '' : told.lead} />
+<Title text={words.links.help} lead={step || link ? '' : told.lead} />
 <Progress task={opening} />
 {#if opening.trouble instanceof Explained}<OtherPortals {ledger} />{/if}
 
@@ -109,7 +110,7 @@
 {:else if step?.kind === 'ask'}
   {@const { offered } = step}
   {@const ward = wards[Number(chosen)]}
-  {#if wards.length > 1}<Choice question={words.trust.whose} answers={Object.fromEntries(wards.map((one, at) => [`${at}`, one.name]))} bind:chosen />{/if}
+  {#if wards.length > 1}<Choice question={consentWords.trust.whose} answers={Object.fromEntries(wards.map((one, at) => [`${at}`, one.name]))} bind:chosen />{/if}
   {#if ward}
     <p class="lead">{told.asked(ward.name)}</p>
     <p class="sentence">{told.call(ward.name)}<br /><strong translate="no">{spokenCode(offered)}</strong></p>
@@ -126,7 +127,7 @@
   <Protect action={told.accept} use={(wallet) => (step = { kind: 'answer file', text: writePaper('guardian-acceptance', chain, accept(chain, invitation, wallet)) })} />
 {:else if step?.kind === 'card file'}
   {@const { card } = step}
-  <Form action={words.start.go} work={() => addCard(name, card)}><label class="field">{words.trust.whose} <input required bind:value={name} /></label></Form>
+  <Form action={words.start.go} work={() => addCard(name, card)}><label class="field">{consentWords.trust.whose} <input required bind:value={name} /></label></Form>
 {:else if step?.kind === 'request file'}
   {@const { ward, request } = step}
   <p class="sentence">{told.call(ward.name)}<br /><strong translate="no">{wordOf(request)}</strong></p>
@@ -140,12 +141,12 @@
 {#if wards.length && step?.kind !== 'freeze' && step?.kind !== 'invite'}
   <h2>{told.stolen}</h2>
   <p class="actions">
-    {#each wards as ward (ward)}<button class="danger" onclick={() => (step = { kind: 'freeze', ward, approvals: [] })}>{words.freeze.title(ward.name)}</button>{/each}
+    {#each wards as ward (ward)}<button class="danger" onclick={() => (step = { kind: 'freeze', ward, approvals: [] })}>{consentWords.freeze.title(ward.name)}</button>{/each}
   </p>
 {/if}
 <OtherWays take={(text) => (step = stepOfFile(text))}>
   <!-- Only a card that came as a file states its terms. -->
   {#each wards.filter(({ cards }) => cards[0]!.threshold) as one (one)}
-    <button onclick={() => saveAs(`${one.name}.card`, writePaper('guardian-card', chain, one.cards[0]!))}>{words.trust.card(one.name)}</button>
+    <button onclick={() => saveAs(`${one.name}.card`, writePaper('guardian-card', chain, one.cards[0]!))}>{consentWords.trust.card(one.name)}</button>
   {/each}
 </OtherWays>

@@ -32,10 +32,10 @@
   const nameOf = ({ patient, permission }: Entry) => names.whom(patient, permission)
   const termsOf = ({ patient, permission }: Entry) => names.terms(patient, permission)
   const isOpen = ({ patient, permission }: Entry) => isOpenAt(patient, permission)
-  const endingOf = (one: Permission) => (one.isBlock ? words.block.lift : restrictionOf(one) ? consentWords.restrict.lift : one.isDenial ? told.lift : told.stop)
+  const endingOf = (one: Permission) => (one.isBlock ? consentWords.block.lift : restrictionOf(one) ? consentWords.restrict.lift : one.isDenial ? told.lift : told.stop)
   /** The chain does not keep who ended a permission. */
   const stopped = $derived(person.proxies.some(({ proxy }) => proxy.powers.includes('consent')) || person.permissions.some((one) => one.permission.isByProxy) ? consentWords.carers.stopped : told.ended)
-  const endOf = (one: Permission) => (one.isBlock ? words.block.lifted : restrictionOf(one) ? consentWords.restrict.lifted : one.isRevoked ? stopped : told.over)
+  const endOf = (one: Permission) => (one.isBlock ? consentWords.block.lifted : restrictionOf(one) ? consentWords.restrict.lifted : one.isRevoked ? stopped : told.over)
   /** The restriction that a permission's own condition stands for goes without saying. */
   const setAsideBy = ({ patient, permission }: Entry) =>
     (permission.setsAside ?? []).filter((id) => {
@@ -90,7 +90,7 @@
 <p class="actions">
   <a class="button solid" href="#allow">{words.allow.title}</a>
   <a class="button" href="#restrict">{consentWords.restrict.title}</a>
-  <a class="button" href="#block">{words.block.title}</a>
+  <a class="button" href="#block">{consentWords.block.title}</a>
   <a class="button" href="#proxy">{words.proxy.title}</a>
 </p>
 {#each person.patients.filter((one) => names.fetched[one.id] === null) as one (one.id)}<p class="note warning">{told.namesMissing(one.house.name)}</p>{/each}
@@ -108,7 +108,7 @@
     <li class:over={!open.length}>
       <h2>{nameOf(first) ?? (patient.id in names.fetched ? told.unknown : words.working)}</h2>
       <p class="row">
-        {#if one.isBlock && open.length}<span class="badge danger">{words.block.blocked}</span>{/if}
+        {#if one.isBlock && open.length}<span class="badge danger">{consentWords.block.blocked}</span>{/if}
         {#if restrictionOf(one) && open.length}<span class="badge danger">{consentWords.restrict.badge}</span>{/if}
         {#each new Set((open.length ? open : entries).map((entry) => entry.patient)) as at (at.id)}<At {person} patient={at} />{/each}
       </p>

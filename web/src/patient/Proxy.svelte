@@ -63,13 +63,13 @@
 {/snippet}
 
 {#snippet sending(one: CarerInvitation)}
-  <ShareLink action={words.trust.send(one.carer)} fragment={writeCareLink(patient.ledger.chain, { kind: 'invite', ...one })} />
+  <ShareLink action={consentWords.trust.send(one.carer)} fragment={writeCareLink(patient.ledger.chain, { kind: 'invite', ...one })} />
 {/snippet}
 
 {#if link}
   <CarerAnswer {person} {link} />
 {:else if isSending}
-  <Title text={words.trust.send(invitations[0]!.carer)} lead={carers.sendWhy} />
+  <Title text={consentWords.trust.send(invitations[0]!.carer)} lead={carers.sendWhy} />
   {@render sending(invitations[0]!)}
 {:else}
   <Title text={told.title} lead={hasRestrictions(patient) ? consentWords.proxy.lead : told.lead} />
@@ -77,7 +77,7 @@
     <ul class="cards">
       {#each invitations as one (hex(one.id))}
         <li>
-          <h2>{one.carer} <span class="badge">{words.trust.unanswered}</span></h2>
+          <h2>{one.carer} <span class="badge">{consentWords.trust.unanswered}</span></h2>
           {@render sending(one)}
           <Form action={carers.cancel} tone="plain" work={async () => (invitations = await closeInvitation(one.id))} />
         </li>
@@ -88,7 +88,7 @@
   <Where {person} bind:unticked />
   {#if patients.length && how === 'link'}
     <Form action={carers.makeLink} work={makeLink}>
-      <label class="field">{words.trust.sender} <input required pattern=".*\S.*" maxlength={NAME_LENGTH_MAX} autocomplete="name" bind:value={name} /></label>
+      <label class="field">{consentWords.trust.sender} <input required pattern=".*\S.*" maxlength={NAME_LENGTH_MAX} autocomplete="name" bind:value={name} /></label>
       {@render questions()}
     </Form>
   {:else if patients.length}

@@ -15,6 +15,7 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
+  import { consentWords } from './consent-words'
   import OtherWays from './OtherWays.svelte'
   import { type Recovering, type Stage, addAnswer, advance, finish } from './recovering'
   import ShareLink from './ShareLink.svelte'
@@ -65,7 +66,7 @@
 {#if trouble}<Trouble error={trouble} />{/if}
 {#if stage === 'stopped'}
   <p class="note alarm" role="alert">{told.stopped}</p>
-  <Form action={words.trust.restart} work={() => forgetAll().then(() => location.assign('./'))} />
+  <Form action={consentWords.trust.restart} work={() => forgetAll().then(() => location.assign('./'))} />
 {:else}
   <ol class="cards steps">
     <li {...marked(1)}>

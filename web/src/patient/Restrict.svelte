@@ -90,4 +90,4 @@
     </Preview>
   {/if}
 {/if}
-<p class="actions"><a class="button" href="#block">{words.block.title}</a></p>
+<p class="actions"><a class="button" href="#block">{consentWords.block.title}</a></p>

@@ -26,7 +26,7 @@
   import Where from './Where.svelte'
 
   const { person, patient, link }: { person: Person; patient: Patient; link: string } = $props()
-  const told = words.trust
+  const told = consentWords.trust
   const { view, ledger: { chain } } = $derived(patient)
   const usualMs = $derived(Math.max(view.delayMinMs, 3 * DAY_MS))
   const opening = new Task()
@@ -150,7 +150,7 @@
 <p class="actions">
   <a class="button" href="#proxy">{words.proxy.title}</a>
   <a class="button" href="#care">{consentWords.carers.people}</a>
-  <a class="button" href="#help">{words.help.title}</a>
+  <a class="button" href="#help">{words.links.help}</a>
   {#if list}<button onclick={() => forget('invitations').then(load)}>{told.restart}</button>{/if}
 </p>
 

@@ -157,7 +157,7 @@ export class ConsentNames {
   terms(patient: Patient, one: Permission): string {
     const restriction = restrictionOf(one)
     if (restriction) return this.restrictionTerms(patient, restriction, one.condition)
-    if (one.isDenial) return one.isBlock ? words.block.effect : words.may.denial
+    if (one.isDenial) return one.isBlock ? consentWords.block.effect : words.may.denial
     const { usual, alone } = consentWords.essentials
     const extent = withSecondHalf(patient, one).length > 1 ? usual : firstHalfOf(patient.view.permissions, one) ? alone : extentOf(one, this.stored[patient.id]?.shelves ?? {})
     return `${extent} · ${purposesText(one.purposes)}`

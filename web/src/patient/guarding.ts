@@ -10,7 +10,7 @@ import { type Wallet, signerOf } from '../core/keyring'
 import { bytes, row } from '../core/rows'
 import { keep, kept } from '../keep'
 import { type Ledger } from '../ledger'
-import { words } from '../words'
+import { consentWords } from './consent-words'
 
 /** Somebody whom the guardian helps. Each invitation leaves a card, and only the chain knows which one counts. */
 export interface Ward { name: string; cards: Card[] }
@@ -54,5 +54,5 @@ export async function cardInForce(ledger: Ledger, { name, cards }: Ward, wallet:
     }
     if (found.places.length) return found
   }
-  throw new Explained(words.help.notNamed(name))
+  throw new Explained(consentWords.help.notNamed(name))
 }
