@@ -28,7 +28,12 @@
             {section.title || told.untitled}
             {#if section.isRestricted}{@render restricted()}{/if}
         </svelte:element>
-        {#if section.narrative.length}
+        {#if section.narrative.some((node) => typeof node !== 'string' && node.tag === 'table')}
+            <!-- svelte-ignore a11y_no_noninteractive_tabindex (keyboard users must be able to scroll a wide table) -->
+            <div class="narrative wide" role="group" aria-label={section.title || told.untitled} tabindex="0">
+                {@render tree(section.narrative)}
+            </div>
+        {:else if section.narrative.length}
             <div class="narrative">{@render tree(section.narrative)}</div>
         {:else if !section.sections.length}
             <p class="soft">{told.noNarrative}</p>
@@ -64,6 +69,11 @@
         padding-top: 0.6rem;
         font-size: 1rem;
         border-top: 1px solid var(--line);
+    }
+    /* A wide table scrolls, because a number that is broken across lines can be misread. */
+    .wide {
+        overflow-x: auto;
+        overflow-wrap: normal;
     }
     .narrative :global(table) {
         width: 100%;
