@@ -89,7 +89,7 @@
     {told.noHint}
   </p>
 {/if}
-{#if silent.length && !chart.isLoading && !uncovered.length}<p class="note warning">{told.nothingFrom(shown.list(silent))}</p>{/if}
+{#if silent.length && !chart.isLoading && (!uncovered.length || chart.hospitals.length > 1)}<p class="note warning">{told.nothingFrom(shown.list(silent))}</p>{/if}
 <p class="soft small unreviewed">{told.unreviewed}</p>
 
 <div class="actions">

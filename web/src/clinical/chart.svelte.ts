@@ -29,7 +29,7 @@ class Feed {
   trouble = $state.raw<unknown>(null)
   /** Why the last refresh has failed. The entries stay, and so does their time. */
   staleTrouble = $state.raw<unknown>(null)
-  /** When the load began on which everything that is shown was last current. */
+  /** When the load began on which everything that is shown was last current. A file has no such time. */
   loadedMs = $state<number>()
   isRefreshing = $state(false)
   /** For each section: how many records were wanted so far, and the keys of those that came. */
@@ -126,7 +126,7 @@ class Feed {
     try {
       for await (const page of this.source.load(wanted)) {
         if (this.isClosed) return
-        this.loadedMs ??= beganMs
+        if (this.source.renew) this.loadedMs ??= beganMs
         this.note(page, wanted.find((one) => one.section === page.section)?.count ?? 0)
         this.add(page)
         waiting.delete(page.section)

@@ -82,7 +82,9 @@ export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => vo
     return chart
   }
   // The records of a merged duplicate stay under its own id.
-  return new VaultSource(patient.house.name, open, !patient.view.status?.merged.length, async () => (file ? null : fetchPriorities(patient)))
+  const source = new VaultSource(patient.house.name, open, !patient.view.status?.merged.length, async () => (file ? null : fetchPriorities(patient)))
+  // A file cannot be refreshed.
+  return file ? { name: source.name, load: (wanted) => source.load(wanted), binary: (id) => source.binary(id) } : source
 }
 
 /** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */
