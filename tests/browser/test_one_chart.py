@@ -171,7 +171,9 @@ def test_the_consulting_room_shows_one_summary_once_the_patient_agrees(hospitals
     patient.unlocks("I allow this")
     sees_both(doctor)
     looks(doctor, "Permission given", "room")
-    expect(section(doctor, "Letters and reports")).to_contain_text(B)
+    letter = section(doctor, "Letters and reports").get_by_role("row").filter(has_text=B)
+    letter.get_by_role("button", name="Operation note").click()
+    doctor.sees("Page 1 of 2")
 
 
 def test_a_second_signature_opens_another_hospitals_server(hospitals: Hospitals) -> None:

@@ -82,7 +82,7 @@ export function memberGateway(reader: Reader, pid: string): Get {
   }
 
   async function read(type: string, id: string): Promise<Answer> {
-    const { status, body } = await run({ types: [type], parameters: [['_id', id]], count: 1, sort: null })
+    const { status, body } = await run({ types: [type], parameters: [['_id', id]], count: null, sort: null })
     const resource: Resource | undefined = status === 200 ? body.entry[0]?.resource : undefined
     return resource?.resourceType === type ? { status, body: resource } : { status: 404, body: null }
   }
