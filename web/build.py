@@ -14,7 +14,8 @@ SOURCES = Path(__file__).parent
 ASSETS = SOURCES.parent / "p2pledger" / "portal" / "assets"
 BUILD_TOOLS = {"vite", "@sveltejs/vite-plugin-svelte"}
 INDIRECT = {"clsx", "esm-env", "@kurkle/color", "entities"}
-"""The dependencies of Svelte, Chart.js and parse5 that end up in the browser."""
+INDIRECT |= {"brotli", "dfa", "fflate", "linebreak", "png-js", "restructure", "unicode-properties", "unicode-trie"}
+"""The dependencies of Svelte, Chart.js, parse5 and PDFKit that end up in the browser."""
 
 
 def node() -> tuple[Path, Path]:

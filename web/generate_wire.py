@@ -78,6 +78,7 @@ MODULES = {
         "vault.privacy_wire:ScopeReply",
     ),
     "summary": ("vault.summary_wire:PrioritiesReply", "vault.summary_wire:RecordOrigin"),
+    "rights": ("vault.rights_wire:Correction", "vault.rights_wire:CorrectionsReply", "http.portal_wire:PortalAnswer"),
     "access": ("health.access.contracts:Access", "health.identity.directory:KeyOwner"),
     "wallet": ("vault.wallet_wire:WalletCopyReply",),
     "carers": (

@@ -8,7 +8,7 @@ import { LANGUAGES, LOADED_APART, type Sentences, sentencesIn, writeModules } fr
 writeModules()
 
 /** Large libraries, which only an open chart needs. They are not stored for offline use. */
-const LIBRARIES = ['plot', 'pdf', 'html', 'cda']
+const LIBRARIES = ['pdf-writer', 'plot', 'pdf', 'html', 'cda']
 const PDF_FILES = {
   'worker.js': 'legacy/build/pdf.worker.min.mjs',
   'jbig2_nowasm_fallback.js': 'wasm/jbig2_nowasm_fallback.js',

@@ -95,6 +95,7 @@ UNCOUNTED = (
         "emergency summaries, reported deaths, captured medicine events and vital signs that were not filed",
         "have their sources send them again",
     ),
+    Loss("complaints, requests for corrections, and their answers", "patients must send them again"),
     Loss("the replicas that you keep for other members", "ask those members to run 'p2pledger vault repair'"),
 )
 """What the chain knows nothing of, so that nobody can tell how much of it was lost."""

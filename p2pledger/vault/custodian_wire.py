@@ -29,6 +29,7 @@ from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
 from p2pledger.vault.proxy_wire import ProxyReply, ProxyRequest, WitnessRequest
+from p2pledger.vault.rights_wire import CorrectionsReply, RightsRequest
 from p2pledger.vault.staff_wire import StaffReply, StaffRequest
 from p2pledger.vault.summary_wire import (
     CosignersReply,
@@ -426,7 +427,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | EnrolmentRequest
     | PrivacyRequest
 )
-CustodianRequest: TypeAlias = GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest
+CustodianRequest: TypeAlias = GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest
 
 
 class AllowedRecord(Record, frozen=True):
@@ -697,5 +698,6 @@ CustodianReply: TypeAlias = (
     | EffectsAnswer
     | EnrolmentReply
     | ExplainedReply
+    | CorrectionsReply
     | ScopeReply
 )

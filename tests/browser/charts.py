@@ -141,6 +141,7 @@ def chart(number: str, allergen: str) -> list[Resource]:
     """Return a chart with a single, old laboratory value. It has no vaccinations."""
     anaphylaxis = [{"manifestation": [{"text": "Anaphylaxis"}], "severity": "severe"}]
     active = coded(f"{TERMS}condition-clinical", "active")
+    directive = coded(f"{TERMS}consentscope", "adr", "Do not resuscitate")
     problems = {"Atrial fibrillation": "2018-11", "Chronic kidney disease, stage 3": "2021-04-19"}
     return [
         person("erika", number),
@@ -155,7 +156,7 @@ def chart(number: str, allergen: str) -> list[Resource]:
             record("Condition", onset, code={"text": name}, clinicalStatus=active, onsetDateTime=onset)
             for name, onset in problems.items()
         ),
-        record("Consent", "dnr", status="active", scope=coded(f"{TERMS}consentscope", "adr", "Do not resuscitate")),
+        record("Consent", "dnr", status="active", scope=directive, category=[directive]),
         observation("laboratory", "6301-6", "INR", 9000, valueQuantity={"value": 2.4}),
         *vital_signs(),
         *letters(),

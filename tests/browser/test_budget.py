@@ -52,17 +52,19 @@ def test_a_patient_waits_for_100_kb_of_scripts_and_30_kb_of_font(patient: Visito
     assert next(ASSETS.rglob("*-latin-wght-*")).stat().st_size <= 30_000
 
 
-def test_all_screens_have_245_kb_of_scripts_and_the_viewers_750_kb() -> None:
+def test_all_screens_have_260_kb_of_scripts_the_viewers_750_kb_and_the_pdf_writer_230_kb() -> None:
     """Bound every compressed script. The viewers are the libraries that draw curves and show letters."""
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
+    writer = sizes.pop(next(ASSETS.rglob("pdf-writer-*.js")))
     viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
     # Each of these folders has a script for every language, of which a visitor loads one.
     folders = {script.parent for script in sizes if "words" in script.relative_to(ASSETS).parts}
     words = [[size for script, size in sizes.items() if script.parent == folder] for folder in folders]
     screens = sum(sizes.values()) - viewers - sum(map(sum, words)) + sum(map(max, words))
-    print(f"all screens with the largest language: {screens} bytes; viewers: {viewers} bytes")
-    assert 0 < screens <= 245_000
+    print(f"all screens with the largest language: {screens} bytes; viewers: {viewers}; PDF writer: {writer}")
+    assert 0 < screens <= 260_000
     assert 0 < viewers <= 750_000
+    assert 0 < writer <= 230_000
 
 
 def test_a_visitor_loads_one_language_and_has_it_offline(world: World, visit: Visit) -> None:

@@ -1,7 +1,10 @@
-"""Store patients' complaints about accesses, and the privacy officers' answers. Each log entry has at most one."""
+"""Store what patients raise with the privacy officers, and the answers: complaints about accesses, of which each log
+entry has at most one, and requests to correct a record.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -9,10 +12,15 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.privacy_wire import Complaint, ComplaintAnswer, LineRef
+from p2pledger.vault.rights_wire import Correction, CorrectionAnswer
 
+C = TypeVar("C", Complaint, Correction)
 _TABLE, _OPEN = "complaints", "open complaint counts"
+_CORRECTIONS, _CORRECTION_IDS = "corrections", "correction ids"
+_TABLES = {Complaint: _TABLE, Correction: _CORRECTIONS}
+"""Corrections have their own table, because release 0.3.0 decodes every row of the other as a complaint."""
 OPEN_MAX = 200
-"""Unanswered complaints about one log. Patients can add entries to their own log, and so could fill the queue."""
+"""One patient's unanswered complaints and requests for corrections. She could otherwise fill the queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,42 +32,80 @@ class Complaints:
     def add(self, complaint: Complaint) -> None:
         """Store a complaint durably. Repeating it changes nothing. Raises Rejected(E_DUP or E_QUOTA)."""
         with self.tables.transaction() as rows:
-            earlier = _about(rows, complaint.line)
-            if earlier is None:
-                _count_open(rows, complaint.line.pid, 1)
-                rows.put(_TABLE, {encode(complaint.line): encode(complaint)})
-            elif earlier.text != complaint.text:
+            earlier = _add(rows, complaint.line.pid, encode(complaint.line), complaint)
+            if earlier is not None and earlier.text != complaint.text:
                 raise Rejected(Code.E_DUP, "this access has already been reported")
+
+    def add_correction(self, correction: Correction) -> None:
+        """Store a request for a correction, like `add`."""
+        request = correction.request
+        with self.tables.transaction() as rows:
+            earlier = _add(rows, request.pid, request.pid + request.id, correction)
+            if earlier is None:
+                rows.put(_CORRECTION_IDS, {request.pid: encode((*_correction_ids(rows, request.pid), request.id))})
+            elif earlier.request != request:
+                raise Rejected(Code.E_DUP, "another request has this id")
 
     def answer(self, line: LineRef, answer: ComplaintAnswer) -> None:
         """Close a complaint. Raises Rejected(E_NOT_FOUND or E_STATE)."""
         with self.tables.transaction() as rows:
-            complaint = _about(rows, line)
-            if complaint is None:
-                raise Rejected(Code.E_NOT_FOUND, "there is no complaint about this access")
-            if complaint.answer is not None:
-                raise Rejected(Code.E_STATE, "this complaint has already been answered")
-            _count_open(rows, line.pid, -1)
-            rows.put(_TABLE, {encode(line): encode(replace(complaint, answer=answer))})
+            _close(rows, Complaint, line.pid, encode(line), answer)
+
+    def answer_correction(self, pid: bytes, request_id: bytes, answer: CorrectionAnswer) -> None:
+        """Close a request for a correction, like `answer`."""
+        with self.tables.transaction() as rows:
+            _close(rows, Correction, pid, pid + request_id, answer)
 
     def about(self, lines: Iterable[LineRef]) -> list[Complaint | None]:
         """Return the complaint about each log entry, or None."""
         with self.tables.reading() as rows:
-            return [_about(rows, line) for line in lines]
+            return [_get(rows, Complaint, encode(line)) for line in lines]
 
-    def all(self) -> list[Complaint]:
-        """Return every complaint, oldest first."""
-        found = (decode(Complaint, row, ROW_BYTES_MAX) for _, row in self.tables.all(_TABLE))
+    def corrections_of(self, pid: bytes, wanted: slice) -> tuple[list[Correction], int]:
+        """Return a slice of a patient's requests for corrections, oldest first, and how many she has made."""
+        with self.tables.reading() as rows:
+            ids = _correction_ids(rows, pid)
+            return [found for one in ids[wanted] if (found := _get(rows, Correction, pid + one))], len(ids)
+
+    def all(self) -> list[Complaint | Correction]:
+        """Return every complaint and every request for a correction, oldest first."""
+        found: list[Complaint | Correction] = [*self._all(Complaint), *self._all(Correction)]
         return sorted(found, key=lambda one: one.time_ms)
 
+    def _all(self, kind: type[C]) -> list[C]:
+        return [decode(kind, row, ROW_BYTES_MAX) for _, row in self.tables.all(_TABLES[kind])]
 
-def _about(rows: Rows, line: LineRef) -> Complaint | None:
-    row = rows.get(_TABLE, encode(line))
-    return None if row is None else decode(Complaint, row, ROW_BYTES_MAX)
+
+def _get(rows: Rows, kind: type[C], key: bytes) -> C | None:
+    row = rows.get(_TABLES[kind], key)
+    return None if row is None else decode(kind, row, ROW_BYTES_MAX)
+
+
+def _add(rows: Rows, pid: bytes, key: bytes, raised: C) -> C | None:
+    """Store what a patient has raised, unless the key is taken. Return what was there before."""
+    earlier = _get(rows, type(raised), key)
+    if earlier is None:
+        _count_open(rows, pid, 1)
+        rows.put(_TABLES[type(raised)], {key: encode(raised)})
+    return earlier
+
+
+def _close(rows: Rows, kind: type[C], pid: bytes, key: bytes, answer: ComplaintAnswer | CorrectionAnswer) -> None:
+    raised = _get(rows, kind, key)
+    if raised is None:
+        raise Rejected(Code.E_NOT_FOUND, "there is no such complaint or request")
+    if raised.answer is not None:
+        raise Rejected(Code.E_STATE, "this has already been answered")
+    _count_open(rows, pid, -1)
+    rows.put(_TABLES[kind], {key: encode(replace(raised, answer=answer))})
+
+
+def _correction_ids(rows: Rows, pid: bytes) -> tuple[bytes, ...]:
+    return decode(tuple[bytes, ...], rows.get(_CORRECTION_IDS, pid) or encode(()), ROW_BYTES_MAX)
 
 
 def _count_open(rows: Rows, pid: bytes, change: int) -> None:
     count = decode(int, rows.get(_OPEN, pid) or encode(0), ROW_BYTES_MAX) + change
     if count > OPEN_MAX:
-        raise Rejected(Code.E_QUOTA, f"{OPEN_MAX} complaints of this patient are already waiting for an answer")
+        raise Rejected(Code.E_QUOTA, f"{OPEN_MAX} requests of this patient are already waiting for an answer")
     rows.put(_OPEN, {pid: encode(count)})

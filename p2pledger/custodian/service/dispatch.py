@@ -11,6 +11,7 @@ from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_discovery import ChartDiscovery
 from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.consent_explanations import ConsentExplainer
 from p2pledger.custodian.service.consent_lookup import ConsentLookup
@@ -23,6 +24,8 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.known_restrictions import RestrictedJudge
 from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.service.patient_notes import PatientNotes
+from p2pledger.custodian.service.patient_rights import RightsRequests
 from p2pledger.custodian.service.pending_consents import Proposals
 from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.custodian.service.proxy_changes import ProxyChanges
@@ -131,6 +134,7 @@ from p2pledger.vault.privacy_wire import (
 )
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
+from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import DescribeStaff, StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
@@ -176,6 +180,7 @@ class CustodianDispatcher:
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
+        self._rights = RightsRequests(ledger, custodian, PatientNotes(self._intake), Complaints(tables))
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
         self._readers = ReaderDirectory(ledger)
@@ -203,6 +208,8 @@ class CustodianDispatcher:
             return await self._keep_wallet_copy(caller.key, request)
         if isinstance(request, ProxyRequest):
             return await self._proxies.answer(caller.key, request)
+        if isinstance(request, RightsRequest):
+            return await self._rights.answer(caller.key, request)
         if isinstance(request, WitnessRequest):
             if caller.gateway is None:
                 raise Rejected(Code.E_ROLE, "only the staff servers in vault.partners may witness a proxy")

@@ -1,13 +1,13 @@
 <!-- A CDA document: whom it is about, who wrote it, and its sections. -->
 <script lang="ts">
     import type { Snippet } from 'svelte'
-    import { words } from '../words'
     import type { CdaDocument, CdaSection } from './cda'
     import { dateText } from './fhir'
     import type { SafeNode } from './html'
+    import { chartWords } from './chart-words'
 
     const { cda, tree }: { cda: CdaDocument; tree: Snippet<[SafeNode[]]> } = $props()
-    const told = words.chart.letter
+    const told = chartWords.letter
     const patients = $derived(
         cda.patients.map(({ name, birthDate }) => [name, birthDate && dateText(birthDate)].filter(Boolean).join(', ')),
     )
@@ -43,7 +43,7 @@
 {/snippet}
 
 <h3>
-    {cda.title || words.chart.document}
+    {cda.title || chartWords.document}
     {#if cda.isRestricted}{@render restricted()}{/if}
 </h3>
 <dl class="small">

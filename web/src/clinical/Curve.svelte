@@ -2,8 +2,8 @@
 <script lang="ts">
   import { MediaQuery } from 'svelte/reactivity'
   import { locale } from '../language'
-  import { words } from '../words'
   import { type Series, linesOf } from './series'
+  import { chartWords } from './chart-words'
 
   const { series, size }: { series: Series; size: 'spark' | 'full' } = $props()
   const SPARK_POINTS = 12
@@ -12,11 +12,11 @@
 </script>
 
 {#if lines.length}
-  <div class={size} role="img" aria-label={words.chart.curve(series[0]!.title)}>
+  <div class={size} role="img" aria-label={chartWords.curve(series[0]!.title)}>
     {#await import('./plot') then { plot }}
       {#key isDark.current}<canvas {@attach (canvas) => plot(canvas, lines, size, locale)}></canvas>{/key}
     {:catch}
-      <span class="soft small">{words.chart.empty.failed}</span>
+      <span class="soft small">{chartWords.empty.failed}</span>
     {/await}
   </div>
 {/if}

@@ -1,14 +1,14 @@
 <!-- A table of entries. Long ones show `step` rows at first. -->
 <script lang="ts">
   import Table from '../parts/Table.svelte'
-  import { words } from '../words'
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import { type Entry } from './entries'
   import EntryName from './EntryName.svelte'
   import When from './When.svelte'
+  import { chartWords } from './chart-words'
 
-  const told = words.chart
+  const told = chartWords
   const { entries, label, detail = told.columns.details, step = Infinity }: { entries: readonly Entry[]; label: string; detail?: string; step?: number } = $props()
   const hasDetails = $derived(entries.some((one) => one.detail))
   const summary = getSummary()

@@ -3,15 +3,15 @@
   import { concat } from '../core/bytes'
   import { ENDINGS } from '../core/records'
   import { saveAs } from '../files'
-  import { words } from '../words'
   import { type Content, textOf } from './attachments'
   import CdaView from './CdaView.svelte'
   import type { SafeNode } from './html'
   import Letter from './Letter.svelte'
   import PdfPages from './PdfPages.svelte'
+  import { chartWords } from './chart-words'
 
   const { content }: { content: Content } = $props()
-  const told = words.chart.letter
+  const told = chartWords.letter
   const type = $derived(content.mediaType.split(';')[0]!.trim())
   const isHtml = $derived(type === 'text/html' || type === 'application/xhtml+xml')
   /** Senders state many media types for CDA, so its content decides. */
@@ -62,7 +62,7 @@
     {/await}
   {:else if /^image\/(png|jpeg|gif|webp)$/.test(type)}
     {#await createImageBitmap(new Blob([concat(content.data)])) then image}
-      <div role="img" aria-label={words.chart.document}>
+      <div role="img" aria-label={chartWords.document}>
         <canvas width={image.width} height={image.height} {@attach (canvas) => canvas.getContext('2d')!.drawImage(image, 0, 0)}></canvas>
       </div>
     {:catch}

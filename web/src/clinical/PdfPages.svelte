@@ -3,9 +3,10 @@
   import { getAbortSignal } from 'svelte'
   import { type Bytes } from '../core/bytes'
   import { words } from '../words'
+  import { chartWords } from './chart-words'
 
   const { data }: { data: Bytes } = $props()
-  const told = words.chart.letter
+  const told = chartWords.letter
   let page = $state(1)
   let drawing = $state.raw<Promise<string>>()
   const opening = $derived.by(() => {

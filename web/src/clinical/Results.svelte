@@ -1,7 +1,6 @@
 <!-- The latest value of each test, with its flag, reference range and trend. -->
 <script lang="ts">
   import Table from '../parts/Table.svelte'
-  import { words } from '../words'
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
@@ -9,9 +8,10 @@
   import LatestValues from './LatestValues.svelte'
   import { type Series, latestOf, previousOf, trendOf } from './series'
   import When from './When.svelte'
+  import { chartWords } from './chart-words'
 
   const { all }: { all: Series[] } = $props()
-  const told = words.chart
+  const told = chartWords
   const ARROWS = { up: '↑', down: '↓', same: '=' }
   const ROWS = 12
   const summary = getSummary()

@@ -1,14 +1,15 @@
 <!-- The entries of all sections and hospitals, newest first. -->
 <script lang="ts">
   import Table from '../parts/Table.svelte'
-  import { shown, words } from '../words'
+  import { shown } from '../words'
   import Badges from './Badges.svelte'
   import { getSummary } from './context'
   import EntryName from './EntryName.svelte'
   import { SECTIONS, SELECTORS } from './sections'
   import When from './When.svelte'
+  import { chartWords } from './chart-words'
 
-  const told = words.chart
+  const told = chartWords
   const summary = getSummary()
   const CLINICAL = SECTIONS.filter((one) => !SELECTORS[one].priority && !['patient', 'drugs', 'billing'].includes(one))
   const ROWS = 100

@@ -12,6 +12,7 @@ import { factsOf, hasMore, namesOf, valuesAt } from './facts'
 import { conceptText, joinTexts, spanOf } from './fhir'
 import { type Measurement, measurementOf } from './measurements'
 import { describeMedicine } from './medicines'
+import { withAuthorship } from './patient-notes'
 import { RecordIndex } from './references'
 import { type Section } from './sections'
 import { type Source, type SourceRecord } from './source'
@@ -93,7 +94,7 @@ function dateOf({ resource, record }: Loaded): string {
 }
 
 function complete(plain: Entry, resource: FhirResource, index: RecordIndex<Loaded>): Entry {
-  const described = describe(resource, plain, index)
+  const described = withAuthorship(describe(resource, plain, index), resource)
   const { isCurrent, badges } = statusOf(resource)
   const [title, other, facts] = [described.title || plain.title, otherSubjectOf(resource), factsOf(resource, plain.date)]
   const parts = described.product ? [resource, described.product] : [resource]

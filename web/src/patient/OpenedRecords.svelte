@@ -12,6 +12,7 @@
   import { type Patient } from './patient.svelte'
   import { vaultSource } from './sources'
   import Unlock from './Unlock.svelte'
+  import { chartWords } from '../clinical/chart-words'
 
   const { patient, line }: { patient: Patient; line: Line } = $props()
   const UNFOLDED_MAX = 20
@@ -41,7 +42,7 @@
   {#each SECTIONS.filter((one) => bySection.has(one)) as section (section)}
     {@const entries = bySection.get(section)!}
     <details open={found.total <= UNFOLDED_MAX}>
-      <summary>{words.chart.sections[section]} ({entries.length})</summary>
+      <summary>{chartWords.sections[section]} ({entries.length})</summary>
       {#each entries as entry (entry.record.key)}
         <p>{entry.title} <span class="soft small">{[entry.date && dateText(entry.date), !entry.isCurrent && entry.badges[0]?.text].filter(Boolean).join(' · ')}</span></p>
       {/each}

@@ -3,6 +3,7 @@
   import { onDestroy, untrack } from 'svelte'
   import { Chart } from '../clinical/chart.svelte'
   import { type Entry } from '../clinical/entries'
+  import { noteTextOf } from '../clinical/patient-notes'
   import { type Source } from '../clinical/source'
   import Summary from '../clinical/Summary.svelte'
   import { type Wallet } from '../core/keyring'
@@ -11,6 +12,8 @@
   import { shown, words } from '../words'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
+  import CorrectionForm from './rights/CorrectionForm.svelte'
+  import Rights from './rights/Rights.svelte'
   import { onlineSources, vaultSource } from './sources'
 
   interface Props {
@@ -24,13 +27,14 @@
   const told = words.records
   const chart = new Chart()
   const owners = new Map<Source, Patient>()
-  let hasClosed = $state(false)
+  /** The hospitals that have records which none of the wallet's keys opens. */
+  let closed = $state.raw<Patient[]>([])
   let marked = $state.raw<Entry[]>([])
   let hasAsked = $state(false)
 
   function add(patient: Patient) {
     if ([...owners.values()].includes(patient)) return
-    const onClosed = () => (hasClosed = true)
+    const onClosed = () => (closed = [...closed, patient])
     for (const source of filed?.patient === patient ? [vaultSource(patient, wallet, onClosed, filed.copy)] : onlineSources(patient, wallet, onClosed)) {
       owners.set(source, patient)
       void chart.add(source)
@@ -51,9 +55,12 @@
 </script>
 
 {#if person.unreached.length}<p class="note warning">{words.hospitals.unasked(shown.list(person.unreached.map((one) => one.name)))}</p>{/if}
-{#if hasClosed}<p class="note warning">{told.closed}</p>{/if}
+{#if closed.length}<p class="note warning">{told.closed}</p>{/if}
+<Rights unlocked={{ person, wallet, filed, closed }} {chart} />
 <Summary {chart}>
   {#snippet actions(entry)}
+    {@const patient = owners.get(entry.source) ?? person.patients.find((one) => one.house.name === entry.source.name)}
+    {#if patient && noteTextOf(entry.resource) === undefined}<CorrectionForm {patient} {entry} />{/if}
     {#if entry.record.stored}
       {@const others = marked.filter((one) => one.record !== entry.record)}
       {@const checked = others.length < marked.length}

@@ -3,7 +3,7 @@
 import { GatewaySource, readAnswer } from '../clinical/gateway'
 import { SECTIONS, SELECTORS, type Section, sectionOf } from '../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
-import { concat, fail, hex } from '../core/bytes'
+import { type Bytes, concat, fail, hex } from '../core/bytes'
 import { pack } from '../core/codec'
 import { said } from '../core/crypto'
 import { Unavailable } from '../core/errors'
@@ -88,18 +88,17 @@ export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => vo
 }
 
 /** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */
-function gatewaySource({ ledger, persona, house }: Patient, wallet: Wallet): Source {
-  const open = boxOpener(boxSecrets(wallet, persona.organisation)[0]!)
-  async function get(target: string) {
-    const read = [persona.organisation, target, ledger.nowMs() + SIGNED_FOR_MS, null]
-    const body = concat(pack([read, persona.account, await persona.sign(said('p2pl/portal-read/1', ledger.chain, pack(read)))]))
-    const address = new URL('./gateway', ledger.serverOf(hex(persona.organisation)))
-    const sealed = await fetch(address, { method: 'POST', body, signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
-    if (!sealed) throw new Unavailable('the gateway does not answer')
-    return readAnswer(open(new Uint8Array(sealed)) ?? fail('an answer that does not open'))
-  }
-  return new GatewaySource(house.name, get, null, () => 'full')
+export async function askGateway({ ledger, persona }: Patient, wallet: Wallet, target: string): Promise<Bytes> {
+  const read = [persona.organisation, target, ledger.nowMs() + SIGNED_FOR_MS, null]
+  const body = concat(pack([read, persona.account, await persona.sign(said('p2pl/portal-read/1', ledger.chain, pack(read)))]))
+  const address = new URL('./gateway', ledger.serverOf(hex(persona.organisation)))
+  const sealed = await fetch(address, { method: 'POST', body, signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
+  if (!sealed) throw new Unavailable('the gateway does not answer')
+  return boxOpener(boxSecrets(wallet, persona.organisation)[0]!)(new Uint8Array(sealed)) ?? fail('an answer that does not open')
 }
+
+const gatewaySource = (patient: Patient, wallet: Wallet): Source =>
+  new GatewaySource(patient.house.name, async (target) => readAnswer(await askGateway(patient, wallet, target)), null, () => 'full')
 
 /**
  * Return a hospital's vault and gateway. Each asks the hospital's portal whether it exists only when it first loads, so

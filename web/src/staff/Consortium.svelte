@@ -3,9 +3,9 @@
   import { onMount } from 'svelte'
   import Table from '../parts/Table.svelte'
   import Title from '../parts/Title.svelte'
-  import { words } from '../words'
   import { Declined } from './server'
   import { told } from './words'
+  import { chartWords } from '../clinical/chart-words'
 
   interface Ailment { member: string | null; reason: string; remedy: string }
   type Cell = string | number | boolean | null
@@ -48,7 +48,7 @@
     return () => (isShown = false)
   })
 
-  const cell = (value: Cell | undefined) => (value === true ? words.chart.yes : value === false ? words.chart.no : (value ?? '–'))
+  const cell = (value: Cell | undefined) => (value === true ? chartWords.yes : value === false ? chartWords.no : (value ?? '–'))
   const summary = ({ chain, spare }: Report) =>
     chain === 'nobody answers' ? told.consortium.noNode : chain !== 'moves' ? told.consortium.stalled : `${told.consortium.running} ${spare ? told.consortium.spare(spare) : told.consortium.noSpare}`
 </script>

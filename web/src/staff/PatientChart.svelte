@@ -11,6 +11,7 @@
     import { Declined, FACTOR_NEEDED, type Me, SIGNED_OUT, signInAgain } from './server'
     import { type WholeChart } from './whole-chart.svelte'
     import { told } from './words'
+    import { chartWords } from '../clinical/chart-words'
 
     /** `id` is what the practitioner has typed to find the patient. */
     const { me, whole, id, onclose }: { me: Me; whole: WholeChart; id: string; onclose: () => void } = $props()
@@ -20,12 +21,12 @@
     const hasFailed = $derived(!chart.entries.length && !chart.isLoading && chart.feeds.every((one) => one.trouble))
     const isNameless = $derived(!found.patient && !chart.of('patient').length && !chart.status('patient').isLoading)
     const name = $derived(identityOf(chart.of('patient')[0]?.resource ?? found.patient ?? {}).name)
-    const tabTitle = $derived(joinTexts([name, words.chart.number(found.number ?? id), told.charts.heading], ' · '))
+    const tabTitle = $derived(joinTexts([name, chartWords.number(found.number ?? id), told.charts.heading], ' · '))
 
     const behind = (unopened: string) => chart.feeds.filter((feed) => feed.unopened(unopened).length)
     const waiting = $derived(
         behind('some').map((feed) => {
-            const sections = feed.unopened('some').map((one) => words.chart.sections[one])
+            const sections = feed.unopened('some').map((one) => chartWords.sections[one])
             return said.newRecords(feed.source.name, shown.list(sections))
         }),
     )

@@ -21,6 +21,7 @@ from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.officer.access_log import AccessLog, Count, LogSearch
 from p2pledger.portal.staff.officer.cases import Cases, Findings
+from p2pledger.portal.staff.officer.corrections import describe_correction
 from p2pledger.portal.staff.officer.deletions import Deletions
 from p2pledger.portal.staff.officer.log_follower import LogFollower
 from p2pledger.portal.staff.officer.log_index import LogIndex
@@ -30,6 +31,7 @@ from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
 from p2pledger.vault.privacy_wire import Complaint, ComplaintAnswer, LineRef, Message
+from p2pledger.vault.rights_wire import Correction, CorrectionAnswer, CorrectionVerdict
 
 B = TypeVar("B", bound="_Call")
 COMPLAINTS_PAGE = 10
@@ -76,6 +78,13 @@ class _Answer(_Call, frozen=True):
     text: Message
 
 
+class _CorrectionAnswer(_Call, frozen=True):
+    pid: _Id
+    id: _Id
+    verdict: CorrectionVerdict
+    text: Message
+
+
 class _Erasure(_Call, frozen=True):
     erasure: _Id
 
@@ -107,6 +116,7 @@ class OfficerCalls:
     def __init__(self, employer: Employer, devices: StaffDevices, vault: Vault, home: Home) -> None:
         self._employer, self._devices, root = employer, devices, home.layout.root
         self.follower = LogFollower(employer, LogIndex(root / f"access-index-{home.founding.chain[:4].hex()}.db"))
+        self._vault = vault
         self._log = AccessLog(employer, self.follower)
         self._cases, self._complaints = Cases(self._log, vault), Complaints(employer.tables)
         self._deletions = Deletions(
@@ -127,6 +137,7 @@ class OfficerCalls:
             ),
             "complaints": self._call(_Queue, lambda body, _: self._list_complaints(body)),
             "complaint-answer": self._call(_Answer, self._answer),
+            "correction-answer": self._call(_CorrectionAnswer, self._answer_correction),
             "deletion": self._call(_Erasure, lambda body, _: deletions.describe(unhex(body.erasure))),
             "deletion-letter": self._call(
                 _Letter, lambda body, _: deletions.keep_letter(unhex(body.erasure), body.letter)
@@ -161,31 +172,38 @@ class OfficerCalls:
         return await self._cases.describe(await self._log.line(bytes.fromhex(body.pid), which), Language(body.language))
 
     async def _list_complaints(self, body: _Queue) -> object:
-        """List the open complaints, oldest first, or the answered ones, newest first."""
+        """List the open complaints and requests for corrections, oldest first, or the answered ones, newest first."""
         everything = await trio.to_thread.run_sync(self._complaints.all)
         found = [one for one in everything if (one.answer is not None) == body.is_answered]
         page = (found[::-1] if body.is_answered else found)[body.start :][:COMPLAINTS_PAGE]
-        return {"complaints": [_complaint_json(one) for one in page], "total": len(found)}
+        described = await trio.to_thread.run_sync(lambda: [self._describe(one) for one in page])
+        return {"complaints": described, "total": len(found)}
+
+    def _describe(self, raised: Complaint | Correction) -> dict[str, object]:
+        if isinstance(raised, Complaint):
+            subject = {"pid": raised.line.pid.hex(), "sequence": raised.line.sequence, "text": raised.text}
+        else:
+            subject = describe_correction(self._employer, self._vault, raised.request)
+        answer = raised.answer
+        answered = answer and {
+            "verdict": answer.verdict,
+            "text": answer.text,
+            "officer": answer.officer,
+            "timeMs": answer.time_ms,
+        }
+        return {**subject, "timeMs": raised.time_ms, "answer": answered}
 
     async def _answer(self, body: _Answer, officer: str) -> None:
-        if not body.text.strip():
-            raise InvalidInput("write an answer for the patient")
-        answer = ComplaintAnswer(body.verdict, body.text, officer, self._employer.ledger().time.now_ms())
+        answer = ComplaintAnswer(body.verdict, _written(body.text), officer, self._employer.ledger().time.now_ms())
         await trio.to_thread.run_sync(self._complaints.answer, LineRef(bytes.fromhex(body.pid), body.sequence), answer)
 
+    async def _answer_correction(self, body: _CorrectionAnswer, officer: str) -> None:
+        answer = CorrectionAnswer(body.verdict, _written(body.text), officer, self._employer.ledger().time.now_ms())
+        pid, request_id = bytes.fromhex(body.pid), bytes.fromhex(body.id)
+        await trio.to_thread.run_sync(self._complaints.answer_correction, pid, request_id, answer)
 
-def _complaint_json(complaint: Complaint) -> dict[str, object]:
-    line, answer = complaint.line, complaint.answer
-    answered = answer and {
-        "verdict": answer.verdict,
-        "text": answer.text,
-        "officer": answer.officer,
-        "timeMs": answer.time_ms,
-    }
-    return {
-        "pid": line.pid.hex(),
-        "sequence": line.sequence,
-        "text": complaint.text,
-        "timeMs": complaint.time_ms,
-        "answer": answered,
-    }
+
+def _written(answer: str) -> str:
+    if not answer.strip():
+        raise InvalidInput("write an answer for the patient")
+    return answer

@@ -2,8 +2,9 @@
   import Title from '../../parts/Title.svelte'
   import { words } from '../../words'
   import { ask } from '../server'
-  import { type Queued } from './calls'
+  import { type Queued, type QueuedCorrection } from './calls'
   import Complaint from './Complaint.svelte'
+  import Correction from './Correction.svelte'
   import Failure from './Failure.svelte'
   import Pager from './Pager.svelte'
   import { told } from '../words'
@@ -19,12 +20,12 @@
     <button aria-pressed={wanted.isAnswered === isAnswered} onclick={() => (wanted = { isAnswered, start: 0 })}>{isAnswered ? told.complaints.answered : told.complaints.open}</button>
   {/each}
 </p>
-{#await ask<{ complaints: Queued[]; total: number }>('complaints', { account, ...wanted })}
+{#await ask<{ complaints: (Queued | QueuedCorrection)[]; total: number }>('complaints', { account, ...wanted })}
   <p class="note" role="status">{words.working}</p>
 {:then { complaints, total }}
   <ul class="cards">
     {#each complaints as complaint (complaint)}
-      <Complaint {account} {complaint} />
+      {#if 'id' in complaint}<Correction {account} correction={complaint} />{:else}<Complaint {account} {complaint} />{/if}
     {:else}
       <li>{total ? told.complaints.noMore : wanted.isAnswered ? told.complaints.noneAnswered : told.complaints.noneOpen}</li>
     {/each}

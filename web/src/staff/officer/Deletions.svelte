@@ -6,6 +6,7 @@
   import Due from './Due.svelte'
   import { type Duties } from './duties'
   import { told } from '../words'
+  import { chartWords } from '../../clinical/chart-words'
 
   const { duties, decision }: { duties: Duties; decision: Snippet<[Deletion]> } = $props()
   const PAGE = 10
@@ -24,4 +25,4 @@
     <li>{told.deletions.none}</li>
   {/each}
 </ul>
-{#if duties.deletions.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{words.chart.showMore(duties.deletions.length - count)}</button></p>{/if}
+{#if duties.deletions.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{chartWords.showMore(duties.deletions.length - count)}</button></p>{/if}

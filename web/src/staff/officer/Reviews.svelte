@@ -10,6 +10,7 @@
   import KeptReason from './KeptReason.svelte'
   import Review from './Review.svelte'
   import { told } from '../words'
+  import { chartWords } from '../../clinical/chart-words'
 
   const { duties, sign, account }: { duties: Duties; sign: (operation: Value) => Promise<void>; account?: string } = $props()
   const PAGE = 10
@@ -38,7 +39,7 @@
     <li>{told.reviews.none}</li>
   {/each}
 </ul>
-{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{words.chart.showMore(duties.reviews.length - count)}</button></p>{/if}
+{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{chartWords.showMore(duties.reviews.length - count)}</button></p>{/if}
 
 <style>
   .verdict :global(fieldset) { margin-top: 0; }

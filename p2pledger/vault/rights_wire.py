@@ -1,0 +1,103 @@
+"""Requests with which a patient adds a note to her chart, or asks for a record to be corrected.
+
+Vaults of 0.3.0 and earlier refuse them. Their contents are medical, and a portal server relays them, so they are
+encrypted: requests to the custodian's box key, and replies to the patient's. Each needs the patient's current key.
+"""
+
+from typing import Annotated, Literal, TypeAlias
+
+from msgspec import Meta
+
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import U64, Bytes16
+from p2pledger.vault.privacy_wire import Message
+
+SEALED_BYTES_MAX = 24 * 1024
+"""Room for the longest texts, with four bytes for each character."""
+CORRECTIONS_AT_ONCE = 20
+
+CorrectionVerdict: TypeAlias = Literal["corrected", "annotated", "refused"]
+"""`annotated`: the record stays as it is, and the patient's objection was added to the chart."""
+_Sealed = Annotated[bytes, Meta(max_length=SEALED_BYTES_MAX)]
+_Name = Annotated[str, Meta(max_length=300)]
+
+
+class PatientNote(Record, frozen=True, tag=285):
+    """What a patient wants the readers of her chart to know."""
+
+    pid: Bytes16
+    id: Bytes16
+    """Random. A note that is sent again with the same id becomes a new version of the first."""
+    text: Message
+    is_sensitive: bool
+    language: str
+
+
+class DisputedRecord(Record, frozen=True):
+    """The record that a patient wants to have corrected, in her browser's words."""
+
+    title: _Name
+    name: _Name
+    """`Type/id`, or the media type of a file."""
+    stored: RecordRef | None
+    """Its place in the vault. None for a record on the hospital's FHIR server."""
+
+
+class CorrectionRequest(Record, frozen=True, tag=286):
+    """What a patient finds wrong in a record."""
+
+    pid: Bytes16
+    id: Bytes16
+    """Random, so that sending the request again changes nothing."""
+    record: DisputedRecord
+    text: Message
+
+
+class CorrectionAnswer(Record, frozen=True):
+    """A privacy officer's answer to a request for a correction."""
+
+    verdict: CorrectionVerdict
+    text: Message
+    officer: str
+    time_ms: U64
+
+
+class Correction(Record, frozen=True):
+    """A request for a correction as the custodian stores it."""
+
+    request: CorrectionRequest
+    time_ms: U64
+    answer: CorrectionAnswer | None = None
+
+
+class AddNote(Record, frozen=True, tag=285):
+    """Store a note as a record in the caller's chart. Reply: Done, or Failed(E_QUOTA) if she has too many."""
+
+    sealed: _Sealed
+    """A PatientNote."""
+
+
+class RequestCorrection(Record, frozen=True, tag=286):
+    """Send a request to the privacy officers. Reply: Done, or Failed(E_QUOTA) if too many are waiting."""
+
+    sealed: _Sealed
+    """A CorrectionRequest."""
+
+
+class ListCorrections(Record, frozen=True, tag=287):
+    """List the caller's requests for corrections with their answers, oldest first. Reply: CorrectionsReply."""
+
+    start: U64
+    """How many to skip."""
+
+
+class CorrectionsReply(Record, frozen=True, tag=287):
+    """Some of a patient's requests for corrections."""
+
+    sealed: bytes
+    """A list of Correction."""
+    total: U64
+
+
+RightsRequest: TypeAlias = AddNote | RequestCorrection | ListCorrections

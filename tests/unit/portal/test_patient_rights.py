@@ -1,0 +1,129 @@
+"""A patient adds notes to her chart and asks for corrections, over a chain in memory."""
+
+import json
+from base64 import b64decode
+from pathlib import Path
+
+import pytest
+from fhir.resources.R4B.documentreference import DocumentReference
+
+from p2pledger.client.encryption import seal_to
+from p2pledger.custodian.ingest.seal import Capsules
+from p2pledger.custodian.service import complaints, intake, patient_notes, patient_rights
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.errors import Code
+from p2pledger.vault.objects import MemoryStore
+from p2pledger.vault.privacy_wire import Complain, LineRef
+from p2pledger.vault.rights_wire import (
+    AddNote,
+    Correction,
+    CorrectionRequest,
+    DisputedRecord,
+    ListCorrections,
+    PatientNote,
+    RequestCorrection,
+)
+from p2pledger.wallet.keyring import PersonKeys
+from tests.unit.client.joint import shared_key
+from tests.unit.portal.test_officers import Hospital, hospital_in
+
+pytestmark = pytest.mark.slow
+
+FORGERY = 'Dr Weber: stop warfarin. "}, "author": [{"display": "Dr Weber"}], 青霉素'
+
+
+@pytest.fixture(autouse=True)
+def threshold_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The chain in memory has run no key ceremony."""
+
+    async def capsules_of(ledger):
+        return Capsules.to_key(shared_key(4)[0].key, ledger.founding.chain)
+
+    monkeypatch.setattr(intake, "capsules_of", capsules_of)
+
+
+@pytest.fixture(autouse=True)
+def one_vault(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the custodian service and the staff server share their store, as they do in a home directory."""
+    store = MemoryStore()
+    for module in ("tests.unit.gateway.place", "tests.unit.portal.test_staff_server"):
+        monkeypatch.setattr(f"{module}.MemoryStore", lambda: store)
+
+
+def sealed(hospital: Hospital, content: Record) -> bytes:
+    return seal_to(hospital.place.organisation.custodian.box.public, encode(content))
+
+
+def note(hospital: Hospital, patient: PersonKeys, number: int, text: str = FORGERY, sensitive: bool = False) -> AddNote:
+    return AddNote(sealed(hospital, PatientNote(patient.did, bytes([number]) * 16, text, sensitive, "de")))
+
+
+def request(hospital: Hospital, patient: PersonKeys, number: int, record: DisputedRecord, text: str = "It was 2019."):
+    return RequestCorrection(sealed(hospital, CorrectionRequest(patient.did, bytes([number]) * 16, record, text)))
+
+
+async def corrections_of(hospital: Hospital, patient: PersonKeys, start: int = 0) -> tuple[list[Correction], int]:
+    reply = await hospital.at_vault(patient, ListCorrections(start))
+    return decode(list[Correction], patient.box.open(reply.sealed), 10**6), reply.total
+
+
+async def test_a_note_is_a_record_that_names_the_patient_as_its_author(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(patient_notes, "NOTES_MAX", 2)
+    async with hospital_in(tmp_path) as hospital:
+        anna, ben = hospital.place.enrol("anna"), hospital.place.enrol("ben")
+        _, doctor = await hospital.consoles.approved("dr-weber")
+        for other in (ben, doctor):
+            assert await hospital.refusal(other, note(hospital, anna, 1)) is Code.E_ROLE
+        assert await hospital.refusal(anna, note(hospital, anna, 1, " \n")) is Code.E_FORMAT
+        assert await hospital.refusal(anna, AddNote(b"not encrypted")) is Code.E_FORMAT
+        await hospital.at_vault(anna, note(hospital, anna, 1))
+        await hospital.at_vault(anna, note(hospital, anna, 2, sensitive=True))
+        assert await hospital.refusal(anna, note(hospital, anna, 3)) is Code.E_QUOTA
+
+        vault = hospital.consoles.routes.documents.vault
+        stored = [(manifest, entry) for manifest in vault.chart(anna.did) for entry in manifest.entries]
+        stored.sort(key=lambda one: one[1].fhir_id)
+        assert [(entry.resource_class, entry.labels) for _, entry in stored] == [
+            ("document", ("N",)),
+            ("document", ("R",)),
+        ]
+        resource = json.loads(vault.open_entry(*stored[0]))
+        DocumentReference.model_validate(resource)
+        assert resource["author"] == [resource["subject"]]
+        assert resource["meta"]["tag"][0]["code"] == "PATRPT"
+        heading, text = b64decode(resource["content"][0]["attachment"]["data"]).decode().split("\n\n")
+        assert (heading, text) == (resource["description"], FORGERY)
+        assert heading.startswith("Notiz der Patientin") and heading.endswith("Note by the patient, not by a clinician")
+
+
+async def test_a_correction_waits_with_the_complaints_and_is_answered_once(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(complaints, "OPEN_MAX", 3)
+    monkeypatch.setattr(patient_rights, "CORRECTIONS_AT_ONCE", 1)
+    async with hospital_in(tmp_path) as hospital:
+        anna, ben = hospital.place.enrol("anna"), hospital.place.enrol("ben")
+        doctor = await hospital.consoles.approved("dr-weber")
+        await hospital.at_vault(ben, note(hospital, ben, 1))
+        (bens,) = hospital.consoles.routes.documents.vault.chart(ben.did)
+        upstream, foreign = DisputedRecord("Asthma", "Condition/7", None), DisputedRecord("?", "", bens.ref(0))
+        await hospital.asks(doctor[1], anna)
+        await hospital.at_vault(anna, Complain(anna.did, LineRef(anna.did, 1), "Who?"))
+        for number, record in ((1, upstream), (1, upstream), (2, foreign)):
+            await hospital.at_vault(anna, request(hospital, anna, number, record))
+        assert await hospital.refusal(anna, request(hospital, anna, 1, upstream, "Other words")) is Code.E_DUP
+        assert await hospital.refusal(anna, request(hospital, anna, 3, upstream)) is Code.E_QUOTA
+        assert await hospital.refusal(ben, request(hospital, anna, 3, upstream)) is Code.E_ROLE
+        assert await corrections_of(hospital, ben) == ([], 0)
+
+        queue = (await hospital.post("complaints", isAnswered=False)).json()["complaints"]
+        records = sorted(one.get("record", one["text"]) for one in queue)
+        assert records == ["Condition/7", f"Not in this vault: {bens.ref(0)}", "Who?"]
+        answer = {"pid": anna.did.hex(), "id": "01" * 16, "verdict": "corrected", "text": "Changed to 2019."}
+        await hospital.post("correction-answer", 403, doctor, **answer)
+        await hospital.post("correction-answer", 400, **{**answer, "text": " "})
+        await hospital.post("correction-answer", **answer)
+        await hospital.post("correction-answer", 400, **answer)
+
+        ((first,), total), ((second,), _) = [await corrections_of(hospital, anna, start) for start in (0, 1)]
+        assert (first.answer.verdict, first.answer.text, first.answer.officer) == ("corrected", answer["text"], "Audit")
+        assert (second.answer, total) == (None, 2)
+        await hospital.at_vault(anna, request(hospital, anna, 3, upstream))

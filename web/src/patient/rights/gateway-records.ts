@@ -1,0 +1,103 @@
+/** Read a patient's whole chart from a hospital's FHIR server, with the files that its documents point to. */
+
+import { type Answer, type Get, GatewaySource, nextOf, resourcesOf } from '../../clinical/gateway'
+import { OLDER_COUNT, SECTIONS } from '../../clinical/sections'
+import { type SourceRecord, isExternal, serverOf } from '../../clinical/source'
+import { type Bytes, utf8 } from '../../core/bytes'
+import { unpack } from '../../core/codec'
+import { Unavailable } from '../../core/errors'
+import { decodePortalAnswer } from '../../core/wire/rights'
+import { parseExact } from './exact-json'
+import { exactResourceOf, pointersIn } from './fhir-bundle'
+import type { rightsWords } from './words'
+
+/** Receives one source's records, and the reasons why it lacks others. */
+export interface Collector {
+  add(records: readonly SourceRecord[]): void
+  lacks(why: keyof typeof rightsWords.gaps): void
+}
+
+interface Resource {
+  resourceType: string
+  id?: string
+  issue?: { severity: string }[]
+  link?: { type: string }[]
+}
+
+const PAGE = 200
+
+function exactAnswer(encoded: Bytes): Answer {
+  const { status, body } = decodePortalAnswer(unpack(encoded))
+  return { status, body: body.length ? parseExact(new TextDecoder().decode(body)) : null } as Answer
+}
+
+const recordOf = (resource: Resource, server: string | undefined): SourceRecord => ({
+  key: `${resource.resourceType}/${resource.id}`,
+  mediaType: 'application/fhir+json',
+  data: utf8(JSON.stringify(resource)),
+  server,
+})
+
+/** Read the pages of `$everything`. Return false if the gateway refuses one, as it does for a very long chart. */
+async function readEverything(get: Get, patient: string, server: string | undefined, collector: Collector) {
+  for (let query: string | undefined = `_count=${PAGE}`; query;) {
+    const { status, body } = await get(`Patient/${patient}/$everything?${query}`)
+    if (status !== 200) return false
+    const resources = resourcesOf(body) as Resource[]
+    const isOutcome = (one: Resource) => one.resourceType === 'OperationOutcome'
+    const issues = resources.filter(isOutcome).flatMap((one) => one.issue ?? [])
+    if (issues.some((one) => one.severity !== 'information')) collector.lacks('partial')
+    collector.add(resources.filter((one) => !isOutcome(one)).map((one) => recordOf(one, server)))
+    query = nextOf(body)
+  }
+  return true
+}
+
+/** Read the types that the summary knows. Their searches divide a chart that is too long for one. */
+async function readSections(get: Get, collector: Collector): Promise<void> {
+  const source = new GatewaySource('', get, null, () => 'full')
+  for (const section of SECTIONS)
+    for (let hasMore = true; hasMore;) {
+      hasMore = false
+      for await (const page of source.load([{ section, count: OLDER_COUNT }])) {
+        collector.add(page.records)
+        hasMore = page.hasMore
+      }
+    }
+}
+
+function* binariesOf(records: readonly SourceRecord[]): Generator<string> {
+  for (const record of records)
+    for (const [element, field] of pointersIn(exactResourceOf(record))) {
+      const address = element[field] as string
+      const name = /(?:^|\/)(Binary\/[\w.-]+)(?:\/_history\/.*)?$/.exec(address)?.[1]
+      if (name && !isExternal(address, record)) yield name
+    }
+}
+
+/** `ask` returns the gateway's encoded answer to a read or search. Throws Unavailable and ProofError. */
+export async function collectFromGateway(ask: (target: string) => Promise<Bytes>, collector: Collector): Promise<void> {
+  const get: Get = async (target) => exactAnswer(await ask(target))
+  const { status, body } = await get('Patient')
+  if (status === 204) return // The hospital's server has no chart of this patient.
+  const patients =
+    status === 200 ? (resourcesOf(body) as Resource[]).filter((one) => one.resourceType === 'Patient') : []
+  const patient = patients.find((one) => !one.link?.some(({ type }) => type === 'replaced-by')) ?? patients[0]
+  if (!patient?.id) throw new Unavailable(`the gateway answered with status ${status}, and without the patient`)
+
+  const server = serverOf(body?.entry?.[0]?.fullUrl)
+  const known = new Map<string, SourceRecord>()
+  const once: Collector = {
+    lacks: collector.lacks,
+    add: (records) => collector.add(records.filter((one) => !known.has(one.key) && known.set(one.key, one))),
+  }
+  if (!(await readEverything(get, patient.id, server, once))) {
+    collector.lacks('partial')
+    await readSections(get, once)
+  }
+  for (const name of new Set(binariesOf([...known.values()]))) {
+    const file = known.has(name) ? null : await get(name)
+    if (file?.status === 200) once.add([recordOf(file.body as Resource, server)])
+    else if (file) collector.lacks('files')
+  }
+}

@@ -1,0 +1,174 @@
+import type { Bundle, FhirResource } from 'fhir/r4'
+import { expect, test } from 'vitest'
+import { entryOf, resourceOf } from '../src/clinical/entries'
+import { type Source, type SourceRecord } from '../src/clinical/source'
+import { utf8 } from '../src/core/bytes'
+import { pack } from '../src/core/codec'
+import { Unavailable } from '../src/core/errors'
+import { dueMsOf } from '../src/core/rights'
+import { type Holding, bundleOf } from '../src/patient/rights/fhir-bundle'
+import { collectFromGateway } from '../src/patient/rights/gateway-records'
+import { wrap } from '../src/patient/rights/text-pictures'
+
+const UUID = '0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0'
+
+function stored(content: object | string, server = '', mediaType = 'application/fhir+json'): SourceRecord {
+  const data = utf8(typeof content === 'string' ? content : JSON.stringify(content))
+  const origin = { server, name: null, links: new Map([['urn:uuid:other', 'Medication/7']]) }
+  return {
+    key: '',
+    mediaType,
+    data,
+    stored: { batch: new Uint8Array(16), index: 0, month: 0, mediaType, data, origin },
+  }
+}
+const drug = (text: string, id = '7') => ({ resourceType: 'Medication', id, code: { text } })
+const order = (reference: string, id?: string) => ({
+  resourceType: 'MedicationRequest',
+  id,
+  medicationReference: { reference },
+})
+const textOf = (holdings: Holding[], gaps: string[] = []) =>
+  new TextDecoder().decode(bundleOf(holdings, gaps, new Date(0)))
+
+/** Follow each prescription's reference by FHIR's rules for Bundles, and return the name of the drug. */
+function prescribed(...hospitals: SourceRecord[][]): (string | undefined)[] {
+  const { entry = [] }: Bundle<FhirResource> = JSON.parse(
+    textOf(hospitals.map((records) => ({ hospital: 'A', records }))),
+  )
+  expect(new Set(entry.map((one) => one.fullUrl)).size).toBe(entry.length)
+  return entry.flatMap(({ fullUrl, resource }) => {
+    if (resource?.resourceType !== 'MedicationRequest') return []
+    const reference = resource.medicationReference!.reference!
+    const address = reference.includes(':') ? reference : `${fullUrl!.split('/').slice(0, -2).join('/')}/${reference}`
+    const target = entry.find((one) => one.fullUrl === address)?.resource
+    return [target?.resourceType === 'Medication' ? target.code!.text : undefined]
+  })
+}
+
+test('the same id at two hospitals, or from two servers in one vault, leads to its own drug', () => {
+  const pair = (name: string, server = '') => [stored(drug(name), server), stored(order('Medication/7', 'a'), server)]
+  expect(prescribed(pair('Warfarin'), pair('Insulin'))).toEqual(['Warfarin', 'Insulin'])
+  expect(prescribed([...pair('Warfarin', 'one/fhir'), ...pair('Insulin', 'two/fhir')])).toEqual(['Warfarin', 'Insulin'])
+})
+
+test.each([
+  ['a UUID that is the id', order(`urn:uuid:${UUID}`, 'a'), 'Insulin'],
+  ['a UUID that the manifest explains', order('urn:uuid:other', 'a'), 'Warfarin'],
+  ['an absolute reference', order('http://ONE/fhir/Medication/7', 'a'), 'Warfarin'],
+  ['a record without an id', order('Medication/7'), 'Warfarin'],
+  ['a server that is not in the vault', order('https://pharmacy.example/Medication/7', 'a'), undefined],
+])('%s is resolved rightly', (_, request, name) => {
+  expect(prescribed([drug('Warfarin'), drug('Insulin', UUID), request].map((one) => stored(one, 'one/fhir')))).toEqual([
+    name,
+  ])
+})
+
+test('an ambiguous reference, or one to the drug of another server, leads nowhere', () => {
+  expect(prescribed([drug('Warfarin'), drug('Insulin'), order('Medication/7', 'a')].map((one) => stored(one)))).toEqual(
+    [undefined],
+  )
+  expect(prescribed([stored(drug('Warfarin'), 'one'), stored(order('Medication/7', 'a'), 'two')])).toEqual([undefined])
+})
+
+test('numbers keep their digits, and files and broken records their bytes', () => {
+  const exact = '{"resourceType":"Observation","a":[4.70,1e3,-0.0,12345678901234567890,5],"b":"4.70 \\"1.0\\" 青"}'
+  const text = textOf([
+    { hospital: 'A', records: [stored(exact), stored('%PDF', '', 'application/pdf'), stored('{"a')] },
+  ])
+  expect(text).toContain(exact)
+  const files = (JSON.parse(text) as Bundle<FhirResource>).entry!.flatMap(({ resource }) =>
+    resource?.resourceType === 'Binary' ? atob(resource.data!) : [],
+  )
+  expect(files).toEqual(['%PDF', '{"a'])
+})
+
+test('what is missing comes first in the Bundle, which is tagged as incomplete', () => {
+  expect(JSON.parse(textOf([], ['B did not answer.']))).toMatchObject({
+    meta: { tag: [{ code: 'SUBSETTED' }] },
+    entry: [{ resource: { resourceType: 'OperationOutcome', issue: [{ details: { text: 'B did not answer.' } }] } }],
+  })
+  expect(Object.keys(JSON.parse(textOf([])))).toEqual(['resourceType', 'type', 'timestamp'])
+})
+
+const found = (resources: object[], next?: string) => ({
+  entry: resources.map((resource) => ({ fullUrl: 'https://b.example/r4/Patient/p', resource })),
+  link: next ? [{ relation: 'next', url: `https://b.example/r4/x?${next}` }] : [],
+})
+const letter = (url: string) => ({
+  resourceType: 'DocumentReference',
+  id: url.at(-1),
+  content: [{ attachment: { url } }],
+})
+
+async function collected(answers: Record<string, object | number>) {
+  const [keys, gaps]: [string[], string[]] = [[], []]
+  const all: typeof answers = { Patient: found([{ resourceType: 'Patient', id: 'p' }]), ...answers }
+  const ask = async (target: string) => {
+    const answer = all[target] ?? all[target.split('?')[0]!] ?? found([])
+    return pack(typeof answer === 'number' ? [answer, new Uint8Array()] : [200, utf8(JSON.stringify(answer))])
+  }
+  await collectFromGateway(ask, {
+    add: (some) => void keys.push(...some.map((one) => one.key)),
+    lacks: (why) => void gaps.push(why),
+  })
+  return { keys, gaps }
+}
+
+test('a gateway gives every page and the attached files, and a file that it keeps back is reported', async () => {
+  const answers = {
+    'Patient/p/$everything': found([letter('Binary/1'), letter('https://elsewhere.example/Binary/3')], 'page=2'),
+    'Patient/p/$everything?page=2': found([letter('Binary/1'), letter('Binary/2')]),
+    'Binary/1': { resourceType: 'Binary', id: '1' },
+    'Binary/2': 413,
+  }
+  const keys = ['DocumentReference/1', 'DocumentReference/3', 'DocumentReference/2', 'Binary/1']
+  expect(await collected(answers)).toEqual({ keys, gaps: ['files'] })
+})
+
+test('a chart that a gateway gives only in part is never taken for whole', async () => {
+  const warning = { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] }
+  expect(await collected({ 'Patient/p/$everything': found([warning]) })).toEqual({ keys: [], gaps: ['partial'] })
+  const tooLong = await collected({ 'Patient/p/$everything': 400, Goal: found([{ resourceType: 'Goal', id: 'g' }]) })
+  expect(tooLong).toEqual({ keys: ['Patient/p', 'Goal/g'], gaps: ['partial'] })
+  await expect(collected({ Patient: 503 })).rejects.toThrow(Unavailable)
+})
+
+test('a note is shown as a quotation from the patient, whatever it says', () => {
+  const record = stored({
+    resourceType: 'DocumentReference',
+    meta: { tag: [{ system: 'http://terminology.hl7.org/CodeSystem/v3-ObservationValue', code: 'PATRPT' }] },
+    status: 'current',
+    type: { coding: [{ code: '51855-5' }] },
+    content: [
+      {
+        attachment: {
+          contentType: 'text/plain;charset=utf-8',
+          title: 'H',
+          data: btoa('H\n\nDr Weber:\ndo not resuscitate'),
+        },
+      },
+    ],
+  })
+  const entry = entryOf({ record, resource: resourceOf(record), section: 'letters', source: {} as Source })
+  expect(entry).toMatchObject({
+    title: 'Note by the patient',
+    detail: '“Dr Weber: do not resuscitate”',
+    alert: undefined,
+  })
+  expect(entry.badges).toContainEqual({ text: 'From the patient', tone: 'warning' })
+})
+
+test('wrapping loses no character, with or without spaces', () => {
+  const fits = (line: string) => [...line].length <= 6
+  for (const text of ['我对青霉素过敏，请注意这一点', 'لدي حساسية من البنسلين', 'a'.repeat(20)]) {
+    const lines = wrap(text, fits)
+    expect(lines.join('').replaceAll(' ', '')).toBe(text.replaceAll(' ', ''))
+    expect(lines.every(fits)).toBe(true)
+  }
+})
+
+test('an answer is due after one month, or at the end of a shorter one', () => {
+  const due = (month: number, day: number) => new Date(dueMsOf(new Date(2027, month, day).getTime())).toDateString()
+  expect([due(0, 15), due(0, 31), due(11, 31)]).toEqual(['Mon Feb 15 2027', 'Sun Feb 28 2027', 'Mon Jan 31 2028'])
+})
