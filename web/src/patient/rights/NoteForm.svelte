@@ -1,47 +1,47 @@
 <!-- The patient adds a note to her chart at one hospital. -->
 <script lang="ts">
-    import { random } from '../../core/bytes'
-    import { MESSAGE_CHARACTERS_MAX } from '../../core/privacy'
-    import { Explained } from '../../core/errors'
-    import { addNote } from '../../core/rights'
-    import Choice from '../../parts/Choice.svelte'
-    import Form from '../../parts/Form.svelte'
-    import { language } from '../../words'
-    import { type Person } from '../person.svelte'
-    import { sendTo } from './sending'
-    import { rightsWords } from './words'
+  import { random } from '../../core/bytes'
+  import { MESSAGE_CHARACTERS_MAX } from '../../core/privacy'
+  import { Explained } from '../../core/errors'
+  import { addNote } from '../../core/rights'
+  import Choice from '../../parts/Choice.svelte'
+  import Form from '../../parts/Form.svelte'
+  import { language } from '../../words'
+  import { type Person } from '../person.svelte'
+  import { sendTo } from './sending'
+  import { rightsWords } from './words'
 
-    const { person, added }: { person: Person; added: () => unknown } = $props()
-    const sentences = rightsWords.note
-    const hospitals = $derived(Object.fromEntries(person.patients.map((one) => [one.id, one.house.name])))
-    let chosen = $state<string>()
-    let text = $state('')
-    let isSensitive = $state(false)
-    let storedAt = $state('')
-    let id = random(16)
+  const { person, added }: { person: Person; added: () => unknown } = $props()
+  const sentences = rightsWords.note
+  const hospitals = $derived(Object.fromEntries(person.patients.map((one) => [one.id, one.house.name])))
+  let chosen = $state<string>()
+  let text = $state('')
+  let isSensitive = $state(false)
+  let storedAt = $state('')
+  let id = random(16)
 
-    async function send() {
-        storedAt = ''
-        if (!text.trim()) throw new Explained(rightsWords.empty)
-        const patient = person.patients.find((one) => one.id === chosen) ?? person.patients[0]!
-        const note = { id, text: text.trim(), isSensitive, language }
-        await sendTo(patient, (vault, recipient) => addNote(vault, recipient, note), sentences.full)
-        id = random(16)
-        text = ''
-        storedAt = patient.house.name
-        void added()
-    }
+  async function send() {
+    storedAt = ''
+    if (!text.trim()) throw new Explained(rightsWords.empty)
+    const patient = person.patients.find((one) => one.id === chosen) ?? person.patients[0]!
+    const note = { id, text: text.trim(), isSensitive, language }
+    await sendTo(patient, (vault, recipient) => addNote(vault, recipient, note), sentences.full)
+    id = random(16)
+    text = ''
+    storedAt = patient.house.name
+    void added()
+  }
 </script>
 
 <h2>{rightsWords.panels.note}</h2>
 <Form action={sentences.send} work={send}>
-    <p>{sentences.lead}</p>
-    <p class="note warning small">{sentences.notUrgent}</p>
-    {#if person.hasSeveral}<Choice question={sentences.where} answers={hospitals} bind:chosen />{/if}
-    <label class="field">
-        {sentences.text}
-        <textarea required rows="5" dir="auto" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea>
-    </label>
-    <label><input type="checkbox" bind:checked={isSensitive} /> {sentences.sensitive}</label>
+  <p>{sentences.lead}</p>
+  <p class="note warning small">{sentences.notUrgent}</p>
+  {#if person.hasSeveral}<Choice question={sentences.where} answers={hospitals} bind:chosen />{/if}
+  <label class="field">
+    {sentences.text}
+    <textarea required rows="5" dir="auto" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea>
+  </label>
+  <label><input type="checkbox" bind:checked={isSensitive} /> {sentences.sensitive}</label>
 </Form>
 <p role="status" class={{ 'note success': storedAt }}>{storedAt && sentences.stored(storedAt)}</p>
