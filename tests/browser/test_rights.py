@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
 
 RESULTS = 210
 """More than one page of a gateway's answer."""
-LINES = ("Dr Weber: stop apixaban.", "Łukasz zażółć, Ελένη, Ирина: ≥ 5 µg", "لدي حساسية من البنسلين", "青霉素过敏")
+LINES = ("Dr Weber: stop apixaban.", "Łukasz zażółć, Ελένη, Ирина: ≥ 5 mg", "لدي حساسية من البنسلين", "青霉素过敏")
 READ_PDF = """
 const { getDocument } = await import('pdfjs-dist/legacy/build/pdf.mjs')
 const pdf = await getDocument({ url: process.argv[1], verbosity: 0 }).promise

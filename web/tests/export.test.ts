@@ -1,5 +1,6 @@
 import type { Bundle, FhirResource } from 'fhir/r4'
 import { expect, test } from 'vitest'
+import { Chart } from '../src/clinical/chart.svelte'
 import { entryOf, resourceOf } from '../src/clinical/entries'
 import { type Source, type SourceRecord } from '../src/clinical/source'
 import { utf8 } from '../src/core/bytes'
@@ -8,6 +9,7 @@ import { Unavailable } from '../src/core/errors'
 import { dueMsOf } from '../src/core/rights'
 import { type Holding, bundleOf } from '../src/patient/rights/fhir-bundle'
 import { collectFromGateway } from '../src/patient/rights/gateway-records'
+import { completeSummary, summaryOf } from '../src/patient/rights/summary-document'
 import { wrap } from '../src/patient/rights/text-pictures'
 
 const UUID = '0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0'
@@ -119,16 +121,19 @@ test('a gateway gives every page and the attached files, and a file that it keep
   const answers = {
     'Patient/p/$everything': found([letter('Binary/1'), letter('https://elsewhere.example/Binary/3')], 'page=2'),
     'Patient/p/$everything?page=2': found([letter('Binary/1'), letter('Binary/2')]),
+    'Patient/p/$everything?_count=200&_type=Consent': found([{ resourceType: 'Consent', id: 'dnr' }]),
     'Binary/1': { resourceType: 'Binary', id: '1' },
     'Binary/2': 413,
   }
-  const keys = ['DocumentReference/1', 'DocumentReference/3', 'DocumentReference/2', 'Binary/1']
+  const keys = ['DocumentReference/1', 'DocumentReference/3', 'DocumentReference/2', 'Consent/dnr', 'Binary/1']
   expect(await collected(answers)).toEqual({ keys, gaps: ['files'] })
 })
 
 test('a chart that a gateway gives only in part is never taken for whole', async () => {
   const warning = { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] }
-  expect(await collected({ 'Patient/p/$everything': found([warning]) })).toEqual({ keys: [], gaps: ['partial'] })
+  const first = 'Patient/p/$everything?_count=200'
+  for (const answers of [{ [first]: found([warning]) }, { [`${first}&_type=Consent`]: 400 }])
+    expect(await collected(answers)).toEqual({ keys: [], gaps: ['partial'] })
   const tooLong = await collected({ 'Patient/p/$everything': 400, Goal: found([{ resourceType: 'Goal', id: 'g' }]) })
   expect(tooLong).toEqual({ keys: ['Patient/p', 'Goal/g'], gaps: ['partial'] })
   await expect(collected({ Patient: 503 })).rejects.toThrow(Unavailable)
@@ -157,6 +162,36 @@ test('a note is shown as a quotation from the patient, whatever it says', () => 
     alert: undefined,
   })
   expect(entry.badges).toContainEqual({ text: 'From the patient', tone: 'warning' })
+})
+
+test('the summary has every page of allergies, and names a silent hospital instead of saying "None recorded"', async () => {
+  const allergies = ['Penicillin', 'Latex'].map((text) => ({ resourceType: 'AllergyIntolerance', code: { text } }))
+  const answering: Source = {
+    name: 'A',
+    binary: async () => null,
+    async *load(wanted) {
+      for (const { section } of wanted) {
+        const some = section === 'allergies' ? allergies.splice(0, 1) : []
+        const records = some.map((one) => ({ ...stored(one), key: one.code.text }))
+        yield { section, records, coverage: 'full', hasMore: section === 'allergies' && allergies.length > 0 }
+      }
+    },
+  }
+  const silent: Source = {
+    ...answering,
+    name: 'B',
+    load() {
+      throw new Unavailable('no answer')
+    },
+  }
+  const chart = new Chart()
+  await Promise.all([chart.add(answering), chart.add(silent)])
+  await completeSummary(chart, () => true)
+  const { paragraphs, gaps } = summaryOf(chart, [])
+  const text = paragraphs.map((one) => one.text).join('\n')
+  expect(gaps).toEqual(['B did not answer. Try again later.'])
+  expect(text).toMatch(/Records may be missing:\nB did not answer[^]*Penicillin[^]*Latex/)
+  expect(text).not.toContain('None recorded')
 })
 
 test('wrapping loses no character, with or without spaces', () => {

@@ -39,9 +39,10 @@ const recordOf = (resource: Resource, server: string | undefined): SourceRecord 
 })
 
 /** Read the pages of `$everything`. Return false if the gateway refuses one, as it does for a very long chart. */
-async function readEverything(get: Get, patient: string, server: string | undefined, collector: Collector) {
-  for (let query: string | undefined = `_count=${PAGE}`; query;) {
-    const { status, body } = await get(`Patient/${patient}/$everything?${query}`)
+async function readEverything(get: Get, target: string, server: string | undefined, collector: Collector) {
+  const [path, first] = target.split('?')
+  for (let query = first; query;) {
+    const { status, body } = await get(`${path}?${query}`)
     if (status !== 200) return false
     const resources = resourcesOf(body) as Resource[]
     const isOutcome = (one: Resource) => one.resourceType === 'OperationOutcome'
@@ -91,9 +92,12 @@ export async function collectFromGateway(ask: (target: string) => Promise<Bytes>
     lacks: collector.lacks,
     add: (records) => collector.add(records.filter((one) => !known.has(one.key) && known.set(one.key, one))),
   }
-  if (!(await readEverything(get, patient.id, server, once))) {
+  const everything = `Patient/${patient.id}/$everything?_count=${PAGE}`
+  if (!(await readEverything(get, everything, server, once))) {
     collector.lacks('partial')
     await readSections(get, once)
+  } else if (!(await readEverything(get, `${everything}&_type=Consent`, server, once))) {
+    collector.lacks('partial') // Advance directives come only by name, and not from a gateway of release 0.3.0.
   }
   for (const name of new Set(binariesOf([...known.values()]))) {
     const file = known.has(name) ? null : await get(name)

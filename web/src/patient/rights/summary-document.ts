@@ -139,8 +139,8 @@ export function summaryOf(chart: Chart, known: readonly string[]): PdfContent & 
   const gaps = [...new Set([...missing, ...known])]
   const identity = identityIn(chart)
   const critical = seriesOf(chart.entries).flatMap(criticalOf)
-  const alarmOf = ({ title, measurement, date }: (typeof critical)[number]) =>
-    `${clinicalWords.critical} ${title} ${measurement.value} · ${momentText(date)}`
+  const alarmOf = ({ title, measurement, date, source }: (typeof critical)[number]) =>
+    `${clinicalWords.critical} ${title} ${measurement.value} · ${momentText(date)} · ${source.name}`
   const asOf = momentText(new Date(chart.loadedMs ?? Date.now()).toISOString())
   const made = rightsWords.pdf.made(shown.list([...answered]) || '–', asOf)
   const paragraphs = [
