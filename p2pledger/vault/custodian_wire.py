@@ -427,7 +427,9 @@ GatewayOrPatientRequest: TypeAlias = (
     | EnrolmentRequest
     | PrivacyRequest
 )
-CustodianRequest: TypeAlias = GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest
+CustodianRequest: TypeAlias = (
+    GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest
+)
 
 
 class AllowedRecord(Record, frozen=True):

@@ -132,8 +132,8 @@ test('a gateway gives every page and the attached files, and a file that it keep
 test('a chart that a gateway gives only in part is never taken for whole', async () => {
   const warning = { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] }
   const first = 'Patient/p/$everything?_count=200'
-  for (const answers of [{ [first]: found([warning]) }, { [`${first}&_type=Consent`]: 400 }])
-    expect(await collected(answers)).toEqual({ keys: [], gaps: ['partial'] })
+  expect(await collected({ [first]: found([warning]) })).toEqual({ keys: [], gaps: ['partial'] })
+  expect(await collected({ [`${first}&_type=Consent`]: 400 })).toEqual({ keys: [], gaps: ['partial'] })
   const tooLong = await collected({ 'Patient/p/$everything': 400, Goal: found([{ resourceType: 'Goal', id: 'g' }]) })
   expect(tooLong).toEqual({ keys: ['Patient/p', 'Goal/g'], gaps: ['partial'] })
   await expect(collected({ Patient: 503 })).rejects.toThrow(Unavailable)
