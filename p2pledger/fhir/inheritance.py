@@ -165,12 +165,11 @@ def _is_ward(target: str | None, source: str) -> bool:
 def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
     """Return the references whose targets a record's writer must be able to see, as (type if given, id or identifier).
 
-    These are the references from which it can inherit labels, except the visit number on a result or the like. A
-    laboratory copies that number from the order, and its result must be stored whether or not we know the visit.
+    These are the references from which it can inherit labels, except the visit of a result or the like. A laboratory
+    copies the visit from the order, and its result must be stored even if that visit is unknown or hidden.
     """
     found = {one for one in RecordLinks.of(item).references if one[0] not in _PASS_NOTHING}
-    visit_numbers = {(kind, name) for kind, name in found if kind in _VISITS and "|" in name}
-    return frozenset(found if item.resource_type in _TELL_OF_THE_VISIT else found - visit_numbers)
+    return frozenset(one for one in found if one[0] not in _VISITS or item.resource_type in _TELL_OF_THE_VISIT)
 
 
 @dataclass(frozen=True, slots=True)

@@ -213,8 +213,8 @@ FAULT_CASES = {
     "a reference that names no record hides the record that has it": _case(
         _OPEN, [replace(_RESULT, links=(Link("basedOn", f"ServiceRequest/{record_id(9)}", "number"),))], _RESULTS
     ),
-    "a write to a vault may refer to a hidden visit": _case(
-        _VAULT, [replace(_VISIT, label="PSY")], _NORMAL, Create(_record("Observation", 4, _AT_THE_VISIT))
+    "a vault stores a result of a hidden visit, and does not show it": _case(
+        _VAULT, [replace(_VISIT, label="PSY")], _NORMAL, Create(_record("Observation", 4, _AT_THE_VISIT)), _RESULTS
     ),
     "an answer does not say that the permission leaves out sensitive records": _case(_OPEN, [_RESULT], _RESULTS),
 }

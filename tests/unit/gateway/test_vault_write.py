@@ -91,10 +91,11 @@ async def test_of_a_transaction_with_one_wrong_record_nothing_is_kept(
     assert (ended.value.fault.status, stored(place)) == (status, before)
 
 
-async def test_a_result_may_name_a_visit_of_another_system_by_its_number(place: VaultPlace) -> None:
-    sent = record("Observation", encounter={"reference": "Encounter?identifier=urn:visits|7"})
+@pytest.mark.parametrize("visit", ["Encounter?identifier=urn:visits|7", "Encounter/unknown"])
+async def test_a_result_may_name_a_visit_that_the_vault_does_not_have(place: VaultPlace, visit: str) -> None:
+    sent = record("Observation", encounter={"reference": visit})
     await place.writing.create(asked(place), "Observation", json.dumps(sent).encode())
-    assert any(b"urn:visits|7" in one for one in stored(place))
+    assert any(visit.encode() in one for one in stored(place))
 
 
 def test_a_gateway_of_vaults_says_that_it_takes_transactions() -> None:

@@ -55,8 +55,16 @@ def check(first: Transcript, second: Transcript, same: Collection[Exchange]) -> 
             and (difference := first_difference(one, other))
         ):
             yield Finding("no difference", "worlds differ", one, None, f"with and without: {difference}", other)
-        if other is not None and bool(one.written) != bool(other.written):
+        if other is not None and (bool(one.written) != bool(other.written) or _names_absent_visit(one, other)):
             return
+
+
+def _names_absent_visit(one: Exchange, other: Exchange) -> bool:
+    """A vault stores a result whatever visit it names, and the manual admits that it then inherits from it."""
+    if one.written is None or one.written.type != "Observation" or not one.state.settings.in_vault(OURS):
+        return False
+    visits = (name for name in one.written.targets() if name.startswith("Encounter/"))
+    return any(name in one.state.current and name not in other.state.current for name in visits)
 
 
 def first_difference(one: Exchange, other: Exchange) -> str:

@@ -87,6 +87,13 @@ def _statuses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     touched = _touched(exchange)
     if isinstance(query, queries.Create) and query.unless and exchange.written:
         touched = query.record.targets()
+    if (
+        isinstance(query, queries.Create)
+        and query.record.type == "Observation"
+        and exchange.state.settings.in_vault(OURS)
+    ):
+        # The manual promises that a vault stores a result whatever visit it names.
+        touched = [name for name in touched if not name.startswith("Encounter/")]
     # A vault does not look at what a patient's own records refer to, so its answer tells her nothing.
     for name in () if caller.is_patient and exchange.state.settings.in_vault(OURS) else touched:
         if _is_hidden(judge, exchange, name):
