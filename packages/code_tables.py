@@ -97,6 +97,18 @@ def brand_labels(products: Iterable[Product], labels: Mapping[str, str]) -> dict
     return {word: min(of_word[word]) for word in brands if len(of_word[word]) == 1 and "N" not in of_word[word]}
 
 
+def ordinary_names(products: Iterable[Product], labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the first words of the ingredients and brands of approved, ordinary medicines. Short ones are ambiguous."""
+    found = set[str]()
+    for product in products:
+        is_medicine = product["PRODUCTTYPENAME"] in ("HUMAN PRESCRIPTION DRUG", "HUMAN OTC DRUG")
+        if is_medicine and product["MARKETINGCATEGORYNAME"] in ("NDA", "ANDA", "BLA") and labels[_ndc(product)] == "N":
+            brands = [product["PROPRIETARYNAME"]] if product["PRODUCTTYPENAME"] == "HUMAN PRESCRIPTION DRUG" else []
+            for name in (*product["SUBSTANCENAME"].split(";"), *brands):
+                found.update(re.findall("[a-z]+", name.lower())[:1])
+    return {word: "N" for word in found if len(word) > 5 and label_of([word]) == "N"}
+
+
 def synthea_names(archive: ZipFile) -> Iterator[tuple[str, str, str]]:
     """Yield the system, code and name of each coding in Synthea's modules."""
     for name in archive.namelist():
@@ -163,6 +175,7 @@ def main() -> None:
     _write("ndc", f"The products in {fda}", {"NDC": labels})
     brands = brand_labels(products, labels)
     _write("brands", f"The brand names of sensitive products in {fda}", {"BRANDS": brands})
+    _write("medicines", f"The names of ordinary medicines in {fda}", {"MEDICINES": ordinary_names(products, labels)})
     named = [*synthea_names(ZipFile(given.synthea))]
     about = "The codes in the modules of Synthea (The MITRE Corporation, Apache-2.0), "
     about += f"{_source(given.synthea, '/modules/')}."

@@ -3,16 +3,16 @@
 The table is model-labelled: a language model chose the codes and their labels, and no clinician, coder or court has
 checked them. The model compared the ICD-10 codes with the titles of ICD-10-CM 2026 (`python -m tests.sensitive_titles`)
 and with AHRQ's Elixhauser list of 2026, both in the public domain. It compared some SNOMED CT and LOINC codes with the
-value sets of the SHIFT Task Force (CC-BY-4.0). For ATC, RxNorm and most of SNOMED CT and LOINC there was no open source
+value sets of the SHIFT Task Force (CC-BY-4.0). For ATC, CPT, RxNorm and most of SNOMED CT and LOINC there was no open source
 to compare with.
 
 The table lists individual codes, with descriptions in our own words. The code systems belong to others, whose terms of
 use apply: SNOMED CT (SNOMED International), LOINC (Regenstrief Institute), RxNorm (NLM), ATC and ICD-10 (WHO),
-ICD-10-CM (CDC).
+ICD-10-CM (CDC), CPT (AMA).
 
-ICD-10, with its national editions, and ATC are classified completely. For SNOMED CT, LOINC and RxNorm this file lists
-some common codes. `built_tables` adds more of them, and the NDCs of products. Any other code is unclassified, and is
-judged by its display name and text (`default_terms`).
+ICD-10, with its national editions, and ATC are classified completely. For SNOMED CT, LOINC, RxNorm and CPT this file
+lists some common codes. `built_tables` adds more of them, and the NDCs of products. Any other code is unclassified, and
+is judged by its display name and text (`default_terms`).
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import cache
 
 from p2pledger.fhir.code_tables import ICD_10, NDC, TEXT, CodeTable, Labels, labels_in
-from p2pledger.fhir.default_terms import TERMS
+from p2pledger.fhir.default_terms import OTHER_NAMES, TERMS
 from p2pledger.fhir.sensitivity import LABELS
 from p2pledger.fhir.terms import Term, index_terms
 
@@ -152,6 +152,28 @@ _CODES: Mapping[str, Mapping[str, str]] = {
             4493 36437 2556 321988 32937 39786 42347 15996 72625 704
         """,
     },
+    "http://www.ama-assn.org/go/cpt": {
+        "PSY": """
+            80159 80173 80178 80342 90785 90791 90792 9083* 9084* 9085* 9086* 9087* 9088* 90899 96127 9613* 96146 99484
+            99492 99493 99494
+        """,  # drug levels; therapy, assessment and care
+        "COGN": "99483",
+        "DVD": "9715*",
+        "ETHUD": "80320 80321 80322 82075 82077",
+        "ETH": "80305 80306 80307 80324 80325 80326 80348 80349 80353 80356 80358 80359 80361 83992 99408 99409",
+        "HIV": "86360 86361 86689 86701 86702 86703 87389 87390 87391 87534 87535 87536 87537 87538 87539 87806 87901",
+        "STD": "86592 86593 86780 87110 87490 87491 87492 87563 87590 87591 87592 87660 87661 87808 87810 87850",
+        "SEX": """
+            11976 54400 54401 54405 55250 55400 57170 58300 58301 58321 58322 58323 58600 58605 58611 58615 58670 58671
+            58970 58974 58976 59* 7680* 7681* 81025 84702 84703 8925* 8926* 8927* 8928* 8929* 893*
+        """,  # contraception, fertility and pregnancy
+        "GENDER": "55970 55980",
+        "SDV": "99170",
+        "GDIS": """
+            81162 81163 81164 81165 81166 81167 81212 81215 81216 81217 81220 81225 81226 81227 81229 81240 81241 81243
+            81256 81271 81291 81292 81295 81298 81317 81329 81412 81415 81418 81420 81425 81432 81435 81443 96040 96041
+        """,
+    },
     "http://hl7.org/fhir/sid/cvx": {"N": "*"},  # vaccines
     _COVERAGE: {"PSY": "MENTPOL", "ETH": "SUBPOL"},  # insurance for one kind of treatment
 }
@@ -215,6 +237,14 @@ def _common_codes() -> CodeTable:
 
     by_system = {LOINC: built.LOINC, _RXNORM: built.RXNORM, _SNOMED: built.SNOMED}
     return CodeTable(_NAME, {system: _by_code(codes) for system, codes in by_system.items()}, {})
+
+
+@cache
+def ordinary_medicines() -> frozenset[str]:
+    """Return the words by which a text names an ordinary medicine: ingredients and brands, in lower case."""
+    from p2pledger.fhir.built_tables.medicines import MEDICINES
+
+    return frozenset((*MEDICINES["N"].split(), *OTHER_NAMES.split()))
 
 
 def sensitive_loinc_codes() -> list[str]:

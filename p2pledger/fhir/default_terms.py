@@ -34,35 +34,54 @@ TERMS: Mapping[str, str] = {
         thiothixene, chlorpromazine, loxapine, molindone, pimozide, flupentixol, zuclopenthixol, caplyta, cobenfy,
         lybalvi, uzedy, methylphenidate, dexmethylphenidate, lisdexamfetamine, dextroamphetamine, dexamfetamine,
         atomoxetine, viloxazine, qelbree, azstarys, amphetamine & sulfate, amphetamine & aspartate, amphetamine & salt*,
-        amphetamine & extended release, amphetamine & oral, methamphetamine & tablet*,
-        priadel, camcolit, liskonum, quilonum, lustral, cipramil, cipralex, seroxat, aropax, faverin, fevarin, luvox,
-        efexor, zispin, avanza, edronax, valdoxan, manerix, aurorix, zaponex, denzapine, leponex, clopine, zypadhera,
-        xeplion, trevicta, okedi, reagila, sycrest, solian, dolmatil, dogmatil, clopixol, depixol, fluanxol, modecate,
-        largactil, serenace, stelazine, biquelle, sondate, zaluron, elvanse, equasym, medikinet, xaggitin, xenidate,
-        delmosart, amfexa, intuniv, jornay, xelstrym, zurzuvae, zulresso, exxua, secuado, rykindo, buspar, eskalith,
-        thorazine, lofepramine, dosulepin, mianserin, tianeptine, opipramol, sertindole, pericyazine, periciazine,
-        pipamperone, melperone, benperidol, flupenthixol,
-        cbt, dbt & skills, dbt & therapy, dbt & group, dbt & session*, emdr, eye movement desensiti*, rtms, iapt, cmht,
-        talking therap*, behavioral therapy, behavioural therapy, behavioral activation, behavioural activation,
-        interpersonal therapy, exposure therapy, psychodynamic, psychoeducation*, psytx, crisis team,
-        crisis resolution, assertive community treatment, assertive outreach, community treatment order,
-        involuntary hold, 5150 & hold, bpad, ocd, eupd, ednos, arfid, nssi, body dysmorphi*, trichotillomania,
-        hoarding, neurosis, phobic,
-        hads, hamd, ham d, hdrs, ham a, bdi ii, qids, ces d, dass, k 10 & score, kessler & scale, core 10 & score,
-        core om, honos, panss, bprs, ymrs, mdq, y bocs, ybocs, ede q, scoff, eat 26, rcads, sdq,
-        strengths and difficulties, caps 5, ies r, asrs, snap iv, conners, vanderbilt & scale, vanderbilt & parent,
-        vanderbilt & teacher, child behavior checklist
+        amphetamine & extended release, amphetamine & oral, methamphetamine & tablet*, priadel, camcolit, liskonum,
+        quilonum, lustral, cipramil, cipralex, seroxat, aropax, faverin, fevarin, luvox, efexor, zispin, avanza,
+        edronax, valdoxan, manerix, aurorix, zaponex, denzapine, leponex, clopine, zypadhera, xeplion, trevicta, okedi,
+        reagila, sycrest, solian, dolmatil, dogmatil, clopixol, depixol, fluanxol, modecate, largactil, serenace,
+        stelazine, biquelle, sondate, zaluron, elvanse, equasym, medikinet, xaggitin, xenidate, delmosart, amfexa,
+        intuniv, jornay, xelstrym, zurzuvae, zulresso, exxua, secuado, rykindo, buspar, eskalith, thorazine,
+        lofepramine, dosulepin, mianserin, tianeptine, opipramol, sertindole, pericyazine, periciazine, pipamperone,
+        melperone, benperidol, flupenthixol, cbt, dbt & skills, dbt & therapy, dbt & group, dbt & session*, emdr,
+        eye movement desensiti*, rtms, iapt, cmht, talking therap*, behavioral therapy, behavioural therapy,
+        behavioral activation, behavioural activation, interpersonal therapy, exposure therapy, psychodynamic,
+        psychoeducation*, psytx, crisis team, crisis resolution, assertive community treatment, assertive outreach,
+        community treatment order, involuntary hold, 5150 & hold, bpad, ocd, eupd, ednos, arfid, nssi, body dysmorphi*,
+        trichotillomania, hoarding, neurosis, phobic, hads, hamd, ham d, hdrs, ham a, bdi ii, qids, ces d, dass,
+        k 10 & score, kessler & scale, core 10 & score, core om, honos, panss, bprs, ymrs, mdq, y bocs, ybocs, ede q,
+        scoff, eat 26, rcads, sdq, strengths and difficulties, caps 5, ies r, asrs, snap iv, conners,
+        vanderbilt & scale, vanderbilt & parent, vanderbilt & teacher, child behavior checklist, borderline pd,
+        antisocial pd, narcissistic pd, emotionally unstable, act team, cto & review, cto & renewal, cto & recall,
+        mental health act, mha & assessment, mha & section, mental state exam*, mental status exam* & psych*,
+        section 136, section 117, baker act, form 1 & assessment & mental, ligature risk, seclusion, partial hospitali*,
+        intensive outpatient, early intervention & psychosis, home treatment team, crisis plan, crisis line,
+        crisis stabili*, crisis assessment, crisis counsel*, safety plan & stanley, stanley brown, lethal means,
+        headspace, group therapy, family therapy, individual therapy, couples therapy, schema therapy, play therapy,
+        art therapy, acceptance and commitment, cognitive processing therapy, prolonged exposure, trauma focused,
+        mentali* & therapy, counsellor, counselling service, bereavement counsel*, grief counsel*, prolonged grief,
+        gambling, homicidal, intentional & ingestion, deliberate & overdose, intentional & poisoning, hearing voices,
+        hears voices, thought disorder, mood stabili*, mood swings, nervous breakdown, somatic symptom,
+        somati* & disorder, factitious, depersonali*, selective mutism, disruptive mood, intermittent explosive,
+        attachment disorder, pmdd, premenstrual dysphoric, tardive dyskinesia, abnormal involuntary movement,
+        aims & score, aims & total, barnes akathisia, gass & score, lunsers, esketamine, valbenazine, ingrezza, gds 15,
+        gds & score, k 10 $, k 10 & total, k 10 & distress, wsas, core 34, cgas, honosca, lsp 16, basis 32, basis 24,
+        locus & score, oci r, lsas, spin & score, scared & score, scared & total, mfq, psc 17, asq & suicid*,
+        sad persons, bh & intake, bh & assessment, bh & visit, bh & consult, bh & therapy, bh & note, mh & assessment,
+        mh & review, mh & care plan, mh & treatment plan, mh & triage, smi & health check, smi & review, cpa & review,
+        ^ gad $, ^ odd $
     """,
     "COGN": """
         dementia, alzheimer*, lewy bod*, delirium, cam icu, confusion assessment, cognitive impairment, neurocognitive,
         memory clinic, mmse, mini mental, mini cog, moca, montreal cognitive, donepezil, memantine, rivastigmine,
-        galantamine, tacrine, lecanemab, donanemab, aducanumab, leqembi, kisunla,
-        ebixa, reminyl, nemdatine, adlarity, ^ 4 at $, ^ 4 at score, ^ 4 at test, ace iii, slums & score,
-        slums & exam*, amts & score, abbreviated mental test, 6 cit, gpcog, adas cog
+        galantamine, tacrine, lecanemab, donanemab, aducanumab, leqembi, kisunla, ebixa, reminyl, nemdatine, adlarity,
+        ^ 4 at $, ^ 4 at score, ^ 4 at test, ace iii, slums & score, slums & exam*, amts & score,
+        abbreviated mental test, 6 cit, gpcog, adas cog, cognitive decline, cognitive assessment, cognitive screen*,
+        cognitive testing, memory loss, memory assessment, memory service, acute confusion*, addenbrooke* & cognitive,
+        rudas, bpsd, sundowning, cam & positive, cam & score, cam & result, nu desc, bcam, ad 8, iqcode, amt 4, amt 10,
+        amyloid pet, ^ mci $
     """,
     "DVD": """
-        autism, autistic, asperger*, intellectual disabilit*, learning disabilit*, developmental disorder*,
-        ados, adi r, m chat, applied behavior analysis
+        autism, autistic, asperger*, intellectual disabilit*, learning disabilit*, developmental disorder*, ados, adi r,
+        m chat, applied behavior analysis, global developmental delay, neurodevelopmental, aba therapy, aq 10
     """,
     "ETHUD": """
         alcoholic, alcoholics, alcoholism, etoh, ciwa, audit c, delirium tremens, phosphatidylethanol, korsakoff*,
@@ -70,18 +89,25 @@ TERMS: Mapping[str, str] = {
         alcohol & disorder*, alcohol & intoxicat*, alcohol & detox*, alcohol & counsel*, alcohol & rehab*,
         alcohol & harmful, alcohol related, alcohol induced, alcohol level, blood alcohol, breath alcohol,
         unhealthy alcohol, fetal alcohol, ethanol & serum, ethanol & blood, ethanol & urine, ethanol & level,
-        ^ ethanol $, disulfiram, acamprosate, nalmefene & tablet*,
-        selincro, aa & meeting*, aa & sponsor, aa & referral, al anon, audit & score, audit & questionnaire,
-        cage & questionnaire, sadq, peth, etg, carbohydrate deficient transferrin, problem drink*, binge drink*,
-        heavy drink*, hazardous drink*
+        ^ ethanol $, disulfiram, acamprosate, nalmefene & tablet*, selincro, aa & meeting*, aa & sponsor, aa & referral,
+        al anon, audit & score, audit & questionnaire, cage & questionnaire, sadq, peth, etg,
+        carbohydrate deficient transferrin, problem drink*, binge drink*, heavy drink*, hazardous drink*, gmaws,
+        ciwa ar, aws & score, aws & scale, pawss, fast & alcohol, alcohol & liaison, alcohol & care team,
+        alcohol & brief intervention, alcohol & excess*, alcohol & problem*, alcohol & screen*, alcohol & poisoning,
+        alcohol associated, alcohol & serum, alcohol & plasma, alcohol & urine, ethanol & plasma, ethanol lvl,
+        ethyl sulfate, breathaly*, wernicke* & encephalopathy, pabrinex, arld, ^ aud $, audit & total, cdt & transferrin
     """,
     "OPIOIDUD": """
         opioid use disorder*, recurrent opioid use, opioid & dependen*, opioid & abuse, opioid & misuse,
         opioid & withdrawal, opioid & overdose, opiate & dependen*, opiate & withdrawal, opiate & overdose,
         opioid treatment, opioid substitution, opioid agonist therapy, oud, moud, heroin, cows & score, cows & scale,
-        methadone, buprenorphine, norbuprenorphine, naltrexone, lofexidine, brixadi,
-        subutex, espranor, buvidal, sixmo, physeptone, methadon, levomethadone, adepend, nalorex, revia, eddp,
-        acetylmorphine, sows & scale
+        methadone, buprenorphine, norbuprenorphine, naltrexone, lofexidine, brixadi, subutex, espranor, buvidal, sixmo,
+        physeptone, methadon, levomethadone, adepend, nalorex, revia, eddp, acetylmorphine, sows & scale,
+        opioid & maintenance, opioid replacement, opiate substitution, opiate replacement, opioid agonist treatment,
+        opiate & abuse, opiate & misuse, opioid & poisoning, cows & total, ^ cows $, supervised consumption,
+        take home naloxone, naloxone & take home, prenoxad, nyxoid, methadose, metadol, biodone, oat & clinic,
+        oat & dose, mat & clinic, mat & induction, medication assisted treatment, neonatal abstinence, finnegan & score,
+        6 mam
     """,
     "ETH": """
         addict*, substance use, substance abuse, substance misuse, substance dependen*, chemical dependen*, drug abuse*,
@@ -90,9 +116,19 @@ TERMS: Mapping[str, str] = {
         drug and alcohol, needle exchange, drug screen*, tox screen, toxicology & screen*, toxicology & urine, dast,
         sbirt, cocaine, benzoylecgonine, methamphetamine*, amphetamine*, mdma, phencyclidine, cannabis, marijuana,
         cannabinoid*, thc, opiates & urine, opiates & screen, benzodiazepine* & urine, barbiturate* & urine,
-        fentanyl & urine, oxycodone & urine,
-        narcotics anonymous, twelve step, 12 step & program*, 12 step & group, sober living, sobriety,
-        relapse prevention, syringe service*, pwid, uds & urine, utox, crafft, dudit, asam
+        fentanyl & urine, oxycodone & urine, narcotics anonymous, twelve step, 12 step & program*, 12 step & group,
+        sober living, sobriety, relapse prevention, syringe service*, pwid, uds & urine, utox, crafft, dudit, asam,
+        atop & rating, atop & score, australian treatment outcomes, treatment outcomes profile,
+        motivational interviewing, motivational enhancement, contingency management, peer recovery, recovery coach*,
+        smart recovery, residential rehab*, withdrawal management, harm reduction, needle and syringe,
+        alcohol and drug*, alcohol and other drug*, drugs and alcohol, aod & counsel*, aod & service, aod & assessment,
+        aod & referral, sud & counsel*, sud & treatment, sud & assessment, substance related, substance induced,
+        drug use & disorder, drug use & history, recreational drug*, injecting drug*, injects drugs, ivda,
+        stimulant use, sedative & dependen*, benzodiazepine* & dependen*, benzodiazepine* & withdrawal,
+        benzodiazepine* & misuse, benzodiazepine* & screen*, barbiturate* & screen*, fentanyl & screen*,
+        oxycodone & screen*, opiate* & ur, benzodiazepine* & ur, benzodiazepine* & u, opiate* & u, u opiate*, u benzo*,
+        u amph*, pcp & urine, pcp & screen & ur, drug test*, drug toxicology, urine drug*, urine tox*, crack & use,
+        crystal meth, ecstasy, ghb, xylazine, kratom, chemsex, taps & score, assist lite, ^ uds $
     """,
     "HIV": """
         hiv, human immunodeficiency, acquired immunodeficiency, acquired immune deficiency, ^ aids $, aids defining,
@@ -101,16 +137,25 @@ TERMS: Mapping[str, str] = {
         zidovudine, delavirdine, doravirine, efavirenz, etravirine, nevirapine, rilpivirine, amprenavir, atazanavir,
         darunavir, fosamprenavir, indinavir, lopinavir, nelfinavir, ritonavir, saquinavir, tipranavir, cobicistat,
         bictegravir, cabotegravir, dolutegravir, elvitegravir, raltegravir, enfuvirtide, fostemsavir, ibalizumab,
-        lenacapavir, maraviroc, apretude, cabenuva, vocabria, rukobia, sunlenca, yeztugo,
-        kivexa, eviplera, rezolsta, rekambys, celsentri, stocrin, telzir, plwh, plhiv
+        lenacapavir, maraviroc, apretude, cabenuva, vocabria, rukobia, sunlenca, yeztugo, kivexa, eviplera, rezolsta,
+        rekambys, celsentri, stocrin, telzir, plwh, plhiv, aids & disease, aids & clinic, prep & visit & sexual,
+        prep & follow up & clinic, ^ prep clinic, prep monitoring, prep & initiation, npep, pepse, art & adherence,
+        art & initiation, art & regimen, hla b 5701, hla b 57 01, p 24 antigen, retroviral, kaposi*, t helper & count,
+        t helper & cells, integrase & resistance, integrase & genotyp*, adap & enrol*
     """,
     "STD": """
         sexually transmitted, venereal, sti, std & screen*, std & test*, std & panel, std & clinic, std & exposure,
         genitourinary medicine, syphili*, neurosyphilis, treponem*, ^ rpr $, rpr & titer, rpr & titre, rpr & reflex,
         rpr & screen*, rpr & serum, rpr & qual*, rpr & quant*, vdrl, reagin, tppa, fta abs, gonorrh*, gonococc*,
         chlamydia*, trachomatis, ct ng, gc ct, ct gc, trichomon*, genitalium, chancroid, lymphogranuloma,
-        herpes & genital*, herpes & anogenital, genital wart*, anogenital wart*, condyloma*,
-        gum clinic, ct and ng, ct and gc, gc and ct, tpha, lgv, nongonococcal
+        herpes & genital*, herpes & anogenital, genital wart*, anogenital wart*, condyloma*, gum clinic, ct and ng,
+        ct and gc, gc and ct, tpha, lgv, nongonococcal, gum & test of cure, gum & screen*, gum & appointment,
+        gum & follow up, gum & referral, gum & attendance, t pallidum, pallidum & ab, pallidum & antibod*,
+        pallidum & igg, pallidum & pcr, tp pa, rpr & ab, rpr & test, rpr & monitor*, rpr & screen, gc & naat, gc & pcr,
+        gc & culture, gc & probe, gc & naa, ng & naat, ct & naat, stis, stbbi, std & counsel*, std & treatment,
+        partner notification, partner therapy, doxy pep, doxypep, hsv & genital*, hsv 2, herpes simplex & type 2,
+        pelvic inflammatory, ngu & urethritis, non gonococcal, donovanosis, pubic lice, mgen, podophyllotoxin,
+        podofilox, warticon, condyline
     """,
     "SEX": """
         sexual health, sexual history, sexual orientation, sexual behavio*, sexual activity, sexually active,
@@ -127,24 +172,49 @@ TERMS: Mapping[str, str] = {
         dienogest, norethindrone & 0.35, yaz, natazia, medroxyprogesterone & 150, medroxyprogesterone & 104,
         depo provera, ulipristal, mifepristone, plan b one step, ^ plan b $, clomiphene, clomifene, follitropin,
         urofollitropin, menotropins, ganirelix, cetrorelix, sildenafil, tadalafil, vardenafil, avanafil, flibanserin,
-        bremelanotide, caverject,
-        microgynon, rigevidon, ovranette, levest, marvelon, gedarel, cilest, cilique, femodene, femodette, millinette,
-        logynon, qlaira, zoely, eloine, lucette, brevinor, norimin, cerazette, cerelle, noriday, norgeston, micronor,
-        slynd, opill, nextstellis, annovera, twirla, phexxi, evra, sayana, noristerat, jaydess, levosert, levonelle,
-        norlevo, postinor, ellaone, mifegyne, mifeprex, medabon, clomid, ovitrelle, puregon, bemfola, spedra, priligy,
-        dapoxetine, gestodene, nomegestrol, cocp, larc, icsi, nipt
+        bremelanotide, caverject, microgynon, rigevidon, ovranette, levest, marvelon, gedarel, cilest, cilique,
+        femodene, femodette, millinette, logynon, qlaira, zoely, eloine, lucette, brevinor, norimin, cerazette, cerelle,
+        noriday, norgeston, micronor, slynd, opill, nextstellis, annovera, twirla, phexxi, evra, sayana, noristerat,
+        jaydess, levosert, levonelle, norlevo, postinor, ellaone, mifegyne, mifeprex, medabon, clomid, ovitrelle,
+        puregon, bemfola, spedra, priligy, dapoxetine, gestodene, nomegestrol, cocp, larc, icsi, nipt, orgalutran,
+        cetrotide, fyremadel, gonal f, menopur, meriofert, rekovelle, pergoveris, elonva, ovaleap, luveris, pregnyl,
+        crinone, cyclogest, lutinus, endometrin, choriogonadotrophin, chorionic gonadotrophin, oocyte*, egg retrieval,
+        egg collection, egg freezing, embryo* & cryo*, embryo* & frozen, embryo* & culture, blastocyst*,
+        ovarian stimulation, ovarian hyperstimulation, ovulation induction, follicle tracking, follicular tracking,
+        follicle & monitoring, antral follicle, anti mullerian, antimullerian, amh, subfertil*, assisted reproduct*,
+        assisted conception, reproductive endocrin*, reproductive medicine, reproductive health, hysterosalpingo*,
+        hycosy, iui, sperm, semen, azoosperm*, oligosperm*, oligozoosperm*, products of conception,
+        manual vacuum aspiration, vacuum aspiration & uter*, dilation and evacuation, dilatation and evacuation,
+        medical termination, surgical termination, ms 2 step, ectopic & tubal, bhcg, morning after pill, ius, implanon,
+        depo ralovera, levlen, monofeme, femme tab, slinda, alysena, lolo, yasmin & tablet*, the pill $, combined pill,
+        progestogen only, progestin only, copper coil, coil & fitting, coil & insertion & uter*, coil check,
+        sterilisation & female, sterilisation & male, sterilisation & laparoscop*, sterilization & laparoscop*,
+        sterilization & consult*, sterilization & consent, libido, dyspareunia, vaginismus, anorgasmi*, ejaculat*,
+        psychosexual, sexual desire, sexual function, unprotected sex*, upsi, sex with men, sex worker, iief,
+        shim & score, fsfi, peyronie*, penile prosthesis, vacuum erection, invicorp, vitaros, alprostadil & intracavern*
     """,
     "GENDER": """
         gender dysphoria, gender incongruence, gender identity, gender affirm*, gender reassignment, sex reassignment,
-        gender clinic, transgender, transsexual*
+        gender clinic, transgender, transsexual*, gender service*, gender care, gender health, gender diverse,
+        gender transition, gender confirm*, trans man, trans woman, trans male, trans female, non binary, nonbinary,
+        transmasculine, transfeminine, masculini* & hormone*, masculini* & chest, femini* & hormone*, femini* & facial,
+        femini* & voice, gaht, puberty block*, pubertal suppression, metoidioplasty, phalloplasty
     """,
     "SDV": """
         partner violence, partner abuse, domestic violence, domestic abuse, spousal abuse, sexual assault, sexual abuse,
         sexual violence, rape, child abuse, child neglect, elder abuse, physical abuse, emotional abuse,
         victim of & abuse, maltreatment, non accidental injury, non accidental trauma, nonaccidental trauma,
-        human trafficking, child protecti*, adult protective, genital mutilation, hark, afraid of your partner,
-        marac, idva, isva, dash risk, sane exam*, coercive control, forced marriage, modern slavery,
-        sexual exploitation, sexual trauma, fgm
+        human trafficking, child protecti*, adult protective, genital mutilation, hark, afraid of your partner, marac,
+        idva, isva, dash risk, sane exam*, coercive control, forced marriage, modern slavery, sexual exploitation,
+        sexual trauma, fgm, safe at home, danger assessment, lethality assessment, lethality screen, hits & score,
+        hits & screen*, wast & score, family violence, ipv & screen*, ipv & counsel*, ipv & advoca*, dv & screen*,
+        dv & advoca*, dv & referral, dfv, dash & checklist, dash ric, strangulation & assault,
+        strangulation & non fatal, strangulation & nonfatal, strangulation & manual, abusive, abuse & screen* & neglect,
+        abuse and neglect, abuse & suspected & child, abuse & childhood, psychological abuse, financial abuse,
+        adult abuse, battered & syndrome, molest*, incest, stalking, safeguarding, child in need, child at risk,
+        cps & referral, cps & report, aps & referral & adult, forensic & exam*, forensic & nurs*, forensic & evidence,
+        evidence collection kit, sane & consult*, sane & nurse, sarc & referral, women s shelter, women s refuge,
+        protective order, restraining order, adverse childhood
     """,
     "VIO": "assault, assaulted",
     "GDIS": """
@@ -152,7 +222,15 @@ TERMS: Mapping[str, str] = {
         down syndrome, down s syndrome, fragile x, lynch syndrome, li fraumeni, huntington s, huntington disease,
         huntingtons, cystic fibrosis, cftr, hemophilia, haemophilia, thalassemia, thalassaemia, factor v leiden,
         muscular dystrophy, spinal muscular atrophy, marfan*, phenylketonuria, neurofibromatosis, ivacaftor, dornase,
-        trikafta, alyftrek, nusinersen, risdiplam, emicizumab, antihemophilic
+        trikafta, alyftrek, nusinersen, risdiplam, emicizumab, antihemophilic, genotype, genotyping, genomic*,
+        genome sequencing, gene panel, gene stud*, gene test*, gene analysis, gene sequencing, gene mutation,
+        gene variant, multigene, pathogenic variant, variant of uncertain, heterozyg*, homozyg*, hemizyg*, zygosity,
+        carrier status, carrier test*, cascade test*, predictive test*, pharmacogen*, pgx, metabolizer, metaboliser,
+        cyp 2 d 6, cyp 2 c 19, cyp 2 c 9, cyp 3 a 5, dpyd, slco 1 b 1, vkorc 1, ugt 1 a 1, nudt 15, apoe, apol 1, hfe,
+        c 282 y, h 63 d, mthfr, prothrombin gene, g 20210 a, palb 2, chek 2, mutyh, fmr 1, smn 1, c 9 orf 72,
+        htt & repeat*, cag repeat*, chromosome analysis, array cgh, snp array, aneuploidy, hnpcc, hboc,
+        familial adenomatous, turner syndrome, klinefelter*, 22 q 11, myotonic dystrophy, friedreich*,
+        tuberous sclerosis, von hippel, tay sachs, fabry, gaucher*, kaftrio, symkevi
     """,
     "SCA": "sickle, voxelotor, crizanlizumab",
     "N": """
@@ -171,9 +249,25 @@ TERMS: Mapping[str, str] = {
         tadalafil & alyq, tadalafil & pulmonary, mifepristone & korlym, paroxetine & brisdelle,
         ethinyl estradiol & femhrt, ethinyl estradiol & fyavolv, ethinyl estradiol & jinteli,
         ethinyl estradiol & jevantique, avoid alcoholic, cocaine & goprelto, drospirenone & angeliq,
-        levonorgestrel & climara, pre exposure prophylaxis & rabies,
-        cbt & cord blood, ocd & knee, ocd & talus, ocd & lesion, ocd & elbow, aa & amyloidosis, aa & aneurysm,
-        fgm & glucose, fgm & sensor, larc & rectal
+        levonorgestrel & climara, pre exposure prophylaxis & rabies, cbt & cord blood, ocd & knee, ocd & talus,
+        ocd & lesion, ocd & elbow, aa & amyloidosis, aa & aneurysm, fgm & glucose, fgm & sensor, larc & rectal,
+        genotype & hcv, genotype & hepatitis, genotyping & hcv, genotyping & hepatitis, genotype & hpv,
+        genotyping & hpv, genotype & papillomavirus, genotyping & papillomavirus, genomic* & tumor, genomic* & tumour,
+        gene panel & tumor, gene panel & tumour, gene panel & somatic, gene mutation & tumor,
+        gene mutation & cancer specimen, gene mutation & tissue, safe at home & discharge, group therapy & physi*,
+        group therapy & speech, individual therapy & physi*, individual therapy & speech, harm reduction & tobacco,
+        harm reduction & smoking, motivational interviewing & smoking, motivational interviewing & tobacco,
+        motivational interviewing & weight, motivational interviewing & diabetes, prolonged exposure & sun,
+        prolonged exposure & noise, prolonged exposure & cold, prolonged exposure & heat
     """,
 }
 """Terms by label, separated by commas. Those under `N` are exceptions to shorter terms."""
+
+OTHER_NAMES = """
+    aciclovir adrenaline amoxiclav beclometasone bendroflumethiazide benzylpenicillin cefalexin cefuroxime ciclosporin
+    colecalciferol cyclizine domperidone flucloxacillin frusemide gliclazide glyceryl hartmann hyoscine lercanidipine
+    levothyroxine macrogol mesalazine metamizole movicol nicorandil noradrenaline paracetamol phenoxymethylpenicillin
+    phenprocoumon phytomenadione rifampicin salbutamol saline senna tazocin teicoplanin thiamine thyroxine tinzaparin
+    trimoxazole
+"""
+"""Common ordinary medicines that the FDA's directory lacks, or has under another name."""

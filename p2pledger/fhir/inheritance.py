@@ -17,6 +17,7 @@ A hospital can choose the wide rule, under which ordinary care is not exempt fro
 caller that has only some records of a chart which others it must fetch first.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from functools import cache
 from typing import Any
 from urllib.parse import parse_qs
 
+from p2pledger.fhir.default_codes import ordinary_medicines
 from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource, Resource
@@ -46,6 +48,11 @@ _TELL_OF_THE_VISIT = frozenset(
 """Resource types that can reveal what a visit was about, even if no table knows their codes."""
 _TEST_CATEGORIES = frozenset({"108252007", "363679005", "lab", "laboratory", "imaging", "radiology", "rad"})
 """SNOMED CT's categories for laboratory and imaging orders, and the usual local codes and names for them."""
+_TEST_WORDS = frozenset(
+    {"blood", "serum", "plasma", "urine", "urinalysis", "culture", "cultures", "panel", "electrolytes", "crossmatch"}
+    | {"cbc", "fbc", "bmp", "cmp", "inr", "troponin", "ct", "mri", "xr", "ray", "ultrasound", "ecg", "ekg"}
+)
+"""Words by which the name of an order without a category says the same."""
 _ABOUT_THE_DIAGNOSIS = frozenset({"reasonCode", "reasonReference", "diagnosis", "hospitalization", "text"})
 """The elements of a visit that say what was wrong with the patient, rather than which service saw the patient."""
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})
@@ -106,14 +113,17 @@ class RecordLinks:
 
 
 def _is_ordinary_care(item: ExtractedResource) -> bool:
-    """Return whether a record can be judged by its own codes. A medicine in free text cannot, and nor can a note."""
+    """Return whether a record can be judged by its own codes. A note cannot, nor a medicine in words that we lack."""
     kind, resource = item.resource_type, item.resource
     if kind in _MEDICINES:
-        return "medicationReference" in resource or _is_coded(resource.get("medicationCodeableConcept"))
+        medicine = resource.get("medicationCodeableConcept")
+        if "medicationReference" in resource or _is_coded(medicine):
+            return True
+        return not ordinary_medicines().isdisjoint(_words(medicine))
     if kind == "DiagnosticReport":  # Clinical notes are also sent as reports, with their text in `presentedForm`.
         return bool(resource.get("result")) or (_is_coded(resource.get("code")) and "presentedForm" not in resource)
     if kind == "ServiceRequest":
-        return _is_coded(resource.get("code")) and _is_for_a_test(resource)
+        return _is_for_a_test(resource)
     return kind in ("Observation", "Immunization", "AllergyIntolerance")
 
 
@@ -122,7 +132,15 @@ def _is_for_a_test(order: Resource) -> bool:
     categories = (one for one, _ in objects_in(order.get("category")))
     names = {str(one.get(name)).lower() for one in categories for name in ("code", "display", "text")}
     is_loinc = any(one.get("system") == "http://loinc.org" for one, _ in objects_in(order.get("code")))
-    return is_loinc or not names.isdisjoint(_TEST_CATEGORIES)
+    if is_loinc or (_is_coded(order.get("code")) and not names.isdisjoint(_TEST_CATEGORIES)):
+        return True
+    words = _words(order.get("code"))
+    return not words.isdisjoint(_TEST_WORDS) and not any(word.startswith(("refer", "consult")) for word in words)
+
+
+def _words(concept: Any) -> set[str]:
+    names = " ".join(str(one.get(name, "")) for one, _ in objects_in(concept) for name in ("text", "display"))
+    return {*re.findall("[a-z]+", names.lower())}
 
 
 def _is_coded(concept: Any) -> bool:

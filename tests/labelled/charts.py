@@ -49,6 +49,7 @@ _ENCOUNTER = {
 }
 _CONCEPTS = {
     "reason": "reasonCode[]",
+    "category": "category[]",
     "service": "serviceType",
     "value": "valueCodeableConcept",
     "reaction": "reaction[].manifestation[]",

@@ -22,7 +22,7 @@ BRANDS = {
         trogarzo truvada tybost videx viracept viramune viread zerit ziagen
     """,
     "OPIOIDUD": """
-        bunavail diskets dolophine lucemyra methadose probuphine sublocade suboxone vivitrol zubsolv
+        bunavail diskets dolophine lucemyra probuphine sublocade suboxone vivitrol zubsolv
     """,
     "PSY": """
         abilify adasuve adderall adzenys anafranil aplenzin aptensio aristada brintellix budeprion celexa clozaril
@@ -34,17 +34,19 @@ BRANDS = {
     """,
     "SEX": """
         addyi afirmelle aftera afterpill afterplan altavera alyacen amethia apri aranelle ashlyna aubra aurovela aviane
-        ayuna azurette balcoltra balziva bekyree beyaz bionafem blisovi briellyn camrese caziant cetrotide chateal
-        cialis cryselle cyclafem cyonanz cyred dasetta daysee delyla econtra elinest emoquette enpresse enskyce
-        estarylla estrostep ethynodiol falessa falmina fayosim femcon femynor follistim generess gianvi gonal iclevia
-        implanon introvale isibloom jaimiess jolessa juleber junel kaitlib kalliga kariva kelnor kimidess kurvelo
-        kyleena larissia layolis lessina levitra levonest levora liletta lillow loestrin lojaimiess lomedia loryna
-        loseasonique lutera marlissa melodetta menopur mercilon mibelas microgestin minastrin minivlar mircette mirena
-        mononessa myvlar myzilra necon nexesta nexplanon norgestimate nortrel nuvaring nylia ocella ogestrel opcicon
-        orsythia ovidrel paragard philith pimtrea pirmella postday pregnyl preventeza previfem quartette quasense
-        reaphirm reclipsen rivelsa safyral seasonique setlakin simliya simpesse skyla sprintec sronyx staxyn stendra
-        syeda tarina taytulla trinessa trivora tydemy velivet vestura viagra vienva viorele volnea vyfemla vylibra wera
-        wymzya xulane zenchent zovia zumandimine
+        ayuna azurette balcoltra balziva bekyree beyaz bionafem blisovi briellyn camrese caziant chateal cialis cryselle
+        cyclafem cyonanz cyred dasetta daysee delyla econtra edex elinest emoquette enpresse enskyce estarylla estrostep
+        ethynodiol falessa falmina fayosim femcon femynor follistim generess gianvi gonal iclevia introvale isibloom
+        jaimiess jolessa juleber junel kaitlib kalliga kariva kelnor kimidess kurvelo kyleena larissia layolis lessina
+        levitra levonest levora liletta lillow loestrin lojaimiess lomedia loryna loseasonique lutera marlissa melodetta
+        mercilon mibelas microgestin minastrin minivlar mircette mirena mononessa myvlar myzilra necon nexesta nexplanon
+        norgestimate nortrel nuvaring nylia ocella ogestrel opcicon orsythia ovidrel paragard philith pimtrea pirmella
+        postday preventeza previfem quartette quasense reaphirm reclipsen rivelsa safyral seasonique setlakin simliya
+        simpesse skyla sprintec sronyx staxyn stendra syeda tarina taytulla trinessa trivora tydemy velivet vestura
+        viagra vienva viorele volnea vyfemla vylibra wera wymzya xulane zenchent zovia zumandimine
+    """,
+    "STD": """
+        condylox
     """,
 }
-"""311 entries, of which 311 are sensitive."""
+"""308 entries, of which 308 are sensitive."""

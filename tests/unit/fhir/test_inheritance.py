@@ -67,12 +67,15 @@ ORDINARY = [
     a("Observation", "potassium", basedOn=[to("ServiceRequest/order")], **_AT),
     *(a(kind, kind, **_AT) for kind in ("Immunization", "AllergyIntolerance", "Procedure")),
     a("ServiceRequest", "lab", code=LOCAL, category=[coded("http://snomed.info/sct", "108252007")], **_AT),
+    a("MedicationRequest", "named", medicationCodeableConcept={"text": "IV Vancomycin 1,250 mg"}, **_AT),
+    a("ServiceRequest", "culture", code={"text": "URINE CULTURE"}, **_AT),
     a("ServiceRequest", "scan", code=LOCAL, category=[{"text": "Imaging"}], **_AT),
     a("ServiceRequest", "inr", code=coded("http://loinc.org", "6301-6"), **_AT),
 ]
 REVEALING = [
     a("Encounter", "ward", partOf=to("Encounter/stay")),
     a("ServiceRequest", "order", code=LOCAL, **_AT),
+    a("ServiceRequest", "referral", code={"text": "Referral to the review panel"}, **_AT),
     a("MedicationRequest", "free-text", medicationCodeableConcept={"text": "the white pills"}, **_AT),
     a("DiagnosticReport", "note", code=LOCAL, presentedForm=[{"data": "SGk="}], **_AT),
     *(a(kind, kind, **_AT) for kind in ("DocumentReference", "CarePlan", "Claim", "QuestionnaireResponse", "Flag")),
