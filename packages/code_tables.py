@@ -98,7 +98,7 @@ def brand_labels(products: Iterable[Product], labels: Mapping[str, str]) -> dict
 
 
 def ordinary_names(products: Iterable[Product], labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the first words of the ingredients and brands of approved, ordinary medicines. Short ones are ambiguous."""
+    """Return the first words of the ingredients and brands of ordinary medicines. Short words are ambiguous."""
     found = set[str]()
     for product in products:
         is_medicine = product["PRODUCTTYPENAME"] in ("HUMAN PRESCRIPTION DRUG", "HUMAN OTC DRUG")

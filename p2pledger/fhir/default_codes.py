@@ -3,8 +3,8 @@
 The table is model-labelled: a language model chose the codes and their labels, and no clinician, coder or court has
 checked them. The model compared the ICD-10 codes with the titles of ICD-10-CM 2026 (`python -m tests.sensitive_titles`)
 and with AHRQ's Elixhauser list of 2026, both in the public domain. It compared some SNOMED CT and LOINC codes with the
-value sets of the SHIFT Task Force (CC-BY-4.0). For ATC, CPT, RxNorm and most of SNOMED CT and LOINC there was no open source
-to compare with.
+value sets of the SHIFT Task Force (CC-BY-4.0). For ATC, CPT, RxNorm and most of SNOMED CT and LOINC there was no open
+source to compare with.
 
 The table lists individual codes, with descriptions in our own words. The code systems belong to others, whose terms of
 use apply: SNOMED CT (SNOMED International), LOINC (Regenstrief Institute), RxNorm (NLM), ATC and ICD-10 (WHO),

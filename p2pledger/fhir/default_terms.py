@@ -67,7 +67,10 @@ TERMS: Mapping[str, str] = {
         locus & score, oci r, lsas, spin & score, scared & score, scared & total, mfq, psc 17, asq & suicid*,
         sad persons, bh & intake, bh & assessment, bh & visit, bh & consult, bh & therapy, bh & note, mh & assessment,
         mh & review, mh & care plan, mh & treatment plan, mh & triage, smi & health check, smi & review, cpa & review,
-        ^ gad $, ^ odd $
+        ^ gad $, ^ odd $, catt & visit, catt & assessment, catt & referral, section 17 leave, depot clinic,
+        guanfacine & er, guanfacine & extended release, guanfacine & prolonged release, mental health tribunal,
+        approved mental, amhp, inpatient treatment order, temporary treatment order, recovery college,
+        wellbeing practitioner
     """,
     "COGN": """
         dementia, alzheimer*, lewy bod*, delirium, cam icu, confusion assessment, cognitive impairment, neurocognitive,
@@ -128,7 +131,8 @@ TERMS: Mapping[str, str] = {
         benzodiazepine* & misuse, benzodiazepine* & screen*, barbiturate* & screen*, fentanyl & screen*,
         oxycodone & screen*, opiate* & ur, benzodiazepine* & ur, benzodiazepine* & u, opiate* & u, u opiate*, u benzo*,
         u amph*, pcp & urine, pcp & screen & ur, drug test*, drug toxicology, urine drug*, urine tox*, crack & use,
-        crystal meth, ecstasy, ghb, xylazine, kratom, chemsex, taps & score, assist lite, ^ uds $
+        crystal meth, ecstasy, ghb, xylazine, kratom, chemsex, taps & score, assist lite, ^ uds $, ^ mat follow up,
+        mat & program*, mat & intake, drug worker, keyworker & drug*, recovery worker
     """,
     "HIV": """
         hiv, human immunodeficiency, acquired immunodeficiency, acquired immune deficiency, ^ aids $, aids defining,
@@ -141,7 +145,8 @@ TERMS: Mapping[str, str] = {
         rekambys, celsentri, stocrin, telzir, plwh, plhiv, aids & disease, aids & clinic, prep & visit & sexual,
         prep & follow up & clinic, ^ prep clinic, prep monitoring, prep & initiation, npep, pepse, art & adherence,
         art & initiation, art & regimen, hla b 5701, hla b 57 01, p 24 antigen, retroviral, kaposi*, t helper & count,
-        t helper & cells, integrase & resistance, integrase & genotyp*, adap & enrol*
+        t helper & cells, integrase & resistance, integrase & genotyp*, adap & enrol*, prep injection, prep & refill,
+        prep & sexual, pep & sexual
     """,
     "STD": """
         sexually transmitted, venereal, sti, std & screen*, std & test*, std & panel, std & clinic, std & exposure,
@@ -155,7 +160,8 @@ TERMS: Mapping[str, str] = {
         gc & culture, gc & probe, gc & naa, ng & naat, ct & naat, stis, stbbi, std & counsel*, std & treatment,
         partner notification, partner therapy, doxy pep, doxypep, hsv & genital*, hsv 2, herpes simplex & type 2,
         pelvic inflammatory, ngu & urethritis, non gonococcal, donovanosis, pubic lice, mgen, podophyllotoxin,
-        podofilox, warticon, condyline
+        podofilox, warticon, condyline, gum & health adviser, gum & health advisor, trich vaginalis, t vaginalis,
+        tv & naat, m gen, contact tracing & sexual
     """,
     "SEX": """
         sexual health, sexual history, sexual orientation, sexual behavio*, sexual activity, sexually active,
@@ -214,7 +220,8 @@ TERMS: Mapping[str, str] = {
         adult abuse, battered & syndrome, molest*, incest, stalking, safeguarding, child in need, child at risk,
         cps & referral, cps & report, aps & referral & adult, forensic & exam*, forensic & nurs*, forensic & evidence,
         evidence collection kit, sane & consult*, sane & nurse, sarc & referral, women s shelter, women s refuge,
-        protective order, restraining order, adverse childhood
+        protective order, restraining order, adverse childhood, forensic medical, ^ sane $, sane & program*,
+        sane & unit, sane & visit
     """,
     "VIO": "assault, assaulted",
     "GDIS": """
@@ -268,6 +275,6 @@ OTHER_NAMES = """
     colecalciferol cyclizine domperidone flucloxacillin frusemide gliclazide glyceryl hartmann hyoscine lercanidipine
     levothyroxine macrogol mesalazine metamizole movicol nicorandil noradrenaline paracetamol phenoxymethylpenicillin
     phenprocoumon phytomenadione rifampicin salbutamol saline senna tazocin teicoplanin thiamine thyroxine tinzaparin
-    trimoxazole
+    trimoxazole adcal codamol dalteparin dihydrocodeine dydramol fortisip gaviscon laxido nicotine oramorph sando
 """
 """Common ordinary medicines that the FDA's directory lacks, or has under another name."""

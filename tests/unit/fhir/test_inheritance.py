@@ -122,7 +122,8 @@ def test_a_place_that_is_merely_restricted_does_not_label_a_visit() -> None:
 def test_one_setting_keeps_the_wide_inheritance(tmp_path: Path) -> None:
     (tmp_path / "settings.toml").write_text('inheritance = "wide"')
     chart, wide = [*BY_DIAGNOSIS[0], *ORDINARY, *REVEALING], LabellingPolicy.of_folder(tmp_path)
-    assert hidden(chart, wide) - hidden(chart) == {"warfarin", "dose", "panel", "potassium", "lab", "scan", "inr"}
+    medicines, tests = {"warfarin", "dose", "named"}, {"panel", "potassium", "lab", "culture", "scan", "inr"}
+    assert hidden(chart, wide) - hidden(chart) == medicines | tests
     assert wide.names != LabellingPolicy().names
     for text in ('inheritance = "wider"', 'inherit = "wide"', "inheritance = wide"):
         (tmp_path / "settings.toml").write_text(text)
