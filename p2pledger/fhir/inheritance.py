@@ -51,7 +51,7 @@ _TEST_CATEGORIES = frozenset({"108252007", "363679005", "lab", "laboratory", "im
 _TEST_WORDS = frozenset(
     {"blood", "serum", "plasma", "urine", "urinalysis", "culture", "cultures", "panel", "electrolytes", "crossmatch"}
     | {"cbc", "fbc", "bmp", "cmp", "inr", "troponin", "ct", "mri", "xr", "ray", "ultrasound", "ecg", "ekg"}
-    | {"function", "level", "count", "gas", "swab", "echocardiogram", "doppler"}
+    | {"function", "level", "count", "gas", "swab", "echo", "echocardiogram", "doppler"}
 )
 """Words by which the name of an order without a category says the same."""
 _ABOUT_THE_DIAGNOSIS = frozenset({"reasonCode", "reasonReference", "diagnosis", "hospitalization", "text"})
