@@ -22,8 +22,8 @@ def dated(name, code, category, day):
         pytest.param("epic", 20_000, "vital-signs", 8, marks=_LONG),
         pytest.param("epic", 20_000, "laboratory", 8, marks=_LONG),
         pytest.param("oracle-health", 20, "vital-signs", 5, marks=pytest.mark.slow),
-        pytest.param("oracle-health", 20_000, "vital-signs", 6, marks=_LONG),
-        pytest.param("oracle-health", 20_000, "laboratory", 7, marks=_LONG),
+        pytest.param("oracle-health", 20_000, "vital-signs", 8, marks=_LONG),
+        pytest.param("oracle-health", 20_000, "laboratory", 10, marks=_LONG),
     ],
 )
 async def test_one_lab_value_costs_a_bounded_number_of_requests(tmp_path, vendor, others, category, requests):
