@@ -92,6 +92,8 @@ class Oracle(Access):
                 found = {one: need for one in self.state.current.values() if one.site == OURS}
                 found |= {one: OPTIONAL for one in found if not self.is_in_scope(caller, one, "s")}
                 found |= {one: OPTIONAL for one in found if one.chart is None and one.label}  # As in `_need_by_id`.
+                if any(name == "_id" for name, _ in query.filters):  # This also finds another source's directory.
+                    found |= {x: OPTIONAL for x in self.state.current.values() if x.chart is None and x.site != OURS}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
