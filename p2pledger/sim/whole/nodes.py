@@ -470,7 +470,9 @@ def _counted_logs(nodes: Nodes) -> Iterator[None]:
             raise InvariantBroken(f"I12: a node logged an internal failure: {event}")
         raise structlog.DropEvent
 
-    structlog.configure(processors=[count], wrapper_class=structlog.make_filtering_bound_logger(20))
+    # A logger that cached this configuration would go on reporting to these nodes after the run.
+    wrapper = structlog.make_filtering_bound_logger(20)
+    structlog.configure(processors=[count], wrapper_class=wrapper, cache_logger_on_first_use=False)
     try:
         yield
     finally:
