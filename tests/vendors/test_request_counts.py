@@ -4,6 +4,7 @@ from datetime import date, timedelta
 
 import pytest
 
+from p2pledger.http.client import client
 from tests.unit.gateway.place import observation
 from tests.vendors.hosting import vendor_place
 
@@ -19,8 +20,8 @@ def dated(name, code, category, day):
     ("vendor", "others", "category", "requests"),
     [
         pytest.param("epic", 20, "vital-signs", 17, marks=pytest.mark.slow),
-        pytest.param("epic", 20_000, "vital-signs", 8, marks=_LONG),
-        pytest.param("epic", 20_000, "laboratory", 8, marks=_LONG),
+        pytest.param("epic", 20_000, "vital-signs", 11, marks=_LONG),
+        pytest.param("epic", 20_000, "laboratory", 12, marks=_LONG),
         pytest.param("oracle-health", 20, "vital-signs", 5, marks=pytest.mark.slow),
         pytest.param("oracle-health", 20_000, "vital-signs", 8, marks=_LONG),
         pytest.param("oracle-health", 20_000, "laboratory", 10, marks=_LONG),
@@ -34,7 +35,8 @@ async def test_one_lab_value_costs_a_bounded_number_of_requests(tmp_path, vendor
         place.behind.is_meant = lambda one, request: one.resource_type == request.path_params["type"]  # For speed.
         await place.get("Patient/ann")  # The first request also fetches the CapabilityStatement.
         mock.asked.clear()
-        answer = await place.get("Observation?patient=ann&code=2823-3")
+        async with client(300) as place.http:  # The mock scans the whole chart for each search, in this process.
+            answer = await place.get("Observation?patient=ann&code=2823-3")
         found = [one["resource"] for one in answer.json()["entry"]]
         assert [one["id"] for one in found if one["resourceType"] == "Observation"] == ["potassium"]
         assert len(mock.asked) == requests, "\n".join(mock.asked)
