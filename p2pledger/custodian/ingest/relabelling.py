@@ -14,7 +14,7 @@ from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.sensitivity import by_reason, covers, plain, restricted
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import Rejected, StoreError
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 from p2pledger.storage.files import make_folder, sync_folder
@@ -58,6 +58,18 @@ def relabelled(
         one = Relabelled(manifest, entry, by_reason(found) if tells_reasons else restricted(found))
         if not covers(entry.labels, by_reason(found)) or (also_less and not covers(one.labels, entry.labels)):
             yield one
+
+
+def may_need_labels(vault: Vault, pid: bytes, judges: LabellingPolicy) -> bool:
+    """Check whether readers can get a record that would be more sensitive today, or the chart is too damaged to tell.
+
+    Part of release 0.2.0's library.
+    """
+    withheld = vault.withheld()
+    try:
+        return any(str(one.ref) not in withheld for one in relabelled(vault, pid, judges))
+    except Rejected:
+        return True
 
 
 def reinherited(vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reasons: bool) -> Iterator[Relabelled]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.custodian.ingest.relabelling import relabelled, withhold
+from p2pledger.custodian.ingest.relabelling import may_need_labels, relabelled, withhold
 from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.patient_export import own_batches
@@ -96,7 +96,9 @@ def test_records_that_turn_out_to_be_more_sensitive_are_withheld(tmp_path: Path)
     (tmp_path / "labels" / "own.csv").write_text(f"{LOCAL},A1,HIV\n")
     (found,) = relabelled(vault, PATIENT.pid, LabellingPolicy.of_folder(tmp_path / "labels"))
     assert (found.ref, found.entry.labels, found.labels) == (made.manifest.ref(1), ("N",), ("HIV", "R"))
+    assert may_need_labels(vault, PATIENT.pid, LabellingPolicy.of_folder(tmp_path / "labels"))
     withhold(tmp_path / "labels" / ".withheld", [found.ref], vault.withheld())
+    assert not may_need_labels(vault, PATIENT.pid, LabellingPolicy.of_folder(tmp_path / "labels"))
     for reader in (vault, vault.over(vault.store)):
         with pytest.raises(Rejected, match="its custodian withholds it") as refused:
             reader.sealed_records([made.manifest.ref(2), found.ref])
