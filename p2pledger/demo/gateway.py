@@ -207,7 +207,8 @@ def _examples(consents: str, does_not: str, *, has_lists: bool) -> list[Example]
         DOCTOR,
         f"Encounter?location=Location/{_WARD}&status=in-progress&_include=Encounter:patient",
         200,
-        "The doctor lists a ward. Both patients are on it, but only the one who has consented is shown and counted",
+        "The doctor lists a ward. Both patients are on it, but only the one who has consented is shown and counted. "
+        "Every list has a tag which says that patients may be left out",
         "stay-1",
     )
     return [

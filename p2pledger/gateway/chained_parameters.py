@@ -94,8 +94,26 @@ def _chain(interface: Interface, resource_type: str, name: str, value: str) -> J
     types = (only,) if only else ("Patient",) if given == "patient" else parameter.targets
     if not types:
         raise RequestError(_NEEDS_TYPE)
-    branches = [_criteria(interface, kind, rest, value) for kind in types if parameter.may_refer_to(kind)]
-    return Join(reference, parameter, False, tuple(filter(None, branches))) if any(branches) else None
+    searchable = {kind: _criteria(interface, kind, rest, value) for kind in types if parameter.may_refer_to(kind)}
+    if not any(searchable.values()):
+        return None
+    # A record whose subject is of a type that is not served is never shown. Other references can lead anywhere.
+    kinds = [kind for kind in searchable if kind in interface.types or reference != "subject"]
+    branches = (searchable[kind] or _unsearchable(interface, kind, rest, value) for kind in kinds)
+    return Join(reference, parameter, False, tuple(filter(None, branches)))
+
+
+def _unsearchable(interface: Interface, resource_type: str, name: str, value: str) -> Criteria | None:
+    """Return what a chain asks of a type that the source cannot search by it, or None if R4 does not define that."""
+    if resource_type not in PARAMETERS:
+        return None
+    if is_join(name):
+        join = _join(interface, resource_type, name, value)
+        return None if join is None else Criteria(resource_type, (), (join,), is_searchable=False)
+    parameter = PARAMETERS[resource_type].get(name.partition(":")[0])
+    if parameter is None or not has_valid_modifier(name, parameter.kind):
+        return None
+    return Criteria(resource_type, ((name, value),), is_searchable=False)
 
 
 def _criteria(interface: Interface, resource_type: str, name: str, value: str) -> Criteria | None:

@@ -72,6 +72,8 @@ class Search:
     joins: tuple[tuple[str, str], ...] = ()
     """The chained parameters, `_has` and `_list`, and `_sort` if it has a chained key."""
     offset: int = 0
+    is_list: bool = False
+    """Whether the request names no single patient, even if the token limits it to one."""
 
 
 @dataclass(slots=True)
@@ -153,6 +155,7 @@ def parse(
         tuple(parts.unknown),
         tuple(parts.joins),
         offset_in(pairs),
+        is_list=parts.identifier is None and (named is None or not (parts.patients or _patient_in(parts.filters))),
     )
 
 

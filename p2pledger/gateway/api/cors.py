@@ -16,6 +16,7 @@ _EXPOSED = (
     "Content-Location",
     "ETag",
     "Expires",
+    "Hidden-Patients",
     "Last-Modified",
     "Location",
     "Retry-After",

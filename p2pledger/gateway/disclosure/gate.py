@@ -10,7 +10,7 @@ Only this module makes a `Released`, and response writers accept records in no o
 decide therefore fails the request, and no source can forget to log.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import InitVar, dataclass, replace
 from typing import TypeVar
 
@@ -47,8 +47,6 @@ class Opened:
     records: Sequence[GrantedRecord] = ()
     grants: Sequence[Grant] = ()
     """The grants for further charts that the reader has looked into, even if only to count."""
-    refused: Collection[str] = ()
-    """The keys of the results on other pages that the chain has denied."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +155,7 @@ def _page(query: RecordQuery, counted: Sequence[C], wanted: Sequence[C], opened:
     query.trail.grants |= dict.fromkeys((*opened.grants, *(grant for one in opened.records for grant in one.grants)))
     granted = {one.key: one for one in within_limits(query, opened.records)}
     records = tuple(granted[one.key] for one in wanted if one.key in granted)
-    total = len(counted) - (len(wanted) - len(records)) - len(opened.refused)
+    total = len(counted) - (len(wanted) - len(records))
     return Page(records, total if part.order is None else len(part.order), tuple(map(_key, counted)))
 
 

@@ -43,6 +43,10 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     """The parameters that look at other records."""
     has_total: bool = True
     """Whether the first page has told the total."""
+    is_list: bool = False
+    """Whether the request names no single patient."""
+    is_strict: bool = True
+    """False if the client has asked for lenient handling."""
 
     @property
     def self_parameters(self) -> tuple[tuple[str, str], ...]:

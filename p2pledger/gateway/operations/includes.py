@@ -13,7 +13,8 @@ from p2pledger.gateway.operations.related import SEARCHES_AT_ONCE, Related, Rela
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.gateway.search.references import Name, name_of, referred_to, targets_in
+from p2pledger.gateway.search.references import Name, name_of, names_of_record, referred_to, targets_in
+from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import Fault, RequestError
 
@@ -84,11 +85,31 @@ class IncludedRecords:
                 self._keep(await self._related.referrers(some, source, name, patient))
 
     async def _add_all_referrers(self, source: str, records: Sequence[GrantedRecord], patient: str | None) -> None:
-        """Try every reference of one type, or of all. Those that cannot be searched get one warning together."""
+        """Follow every reference of one type, or of all. Those that cannot be searched get one warning together.
 
+        Most of these searches find nothing. As a list, such a search costs no decision and no request to another
+        member, so our own records are followed in that way. Otherwise one search returns all of a Patient's records.
+        """
+        own, listed = self._related.in_lists(records)
+        in_lists, is_merged = {id(one) for one in listed}, isinstance(self.records, MergedReader)
+        left = [one for one in records if id(one) not in in_lists or (is_merged and _is_patient(one))]
+        patients = [one for one in left if source == "*" and _is_patient(one)]
+        others = [one for one in left if source != "*" or not _is_patient(one)]
+        found = Related.of(
+            await self._by_every_reference(own, source, listed, None),
+            await self._by_every_reference(self._related, source, others, patient),
+            await self._related.whole_charts(patients) if patients else Related(),
+        )
+        names = {name for one in records for name in names_of_record(one.item)}
+        referrers = [one for one in found.records if not names.isdisjoint(self._targets("*", one.item))]
+        self._keep(Related(referrers, found.warnings, [source.strip("*")] * bool(found.skipped)))
+
+    async def _by_every_reference(
+        self, related: RelatedRecords, source: str, records: Sequence[GrantedRecord], patient: str | None
+    ) -> Related:
         async def search(kind: str, name: str) -> Related:
             try:
-                return await self._related.referrers(records, kind, name, patient)
+                return await related.referrers(records, kind, name, patient)
             except RequestError as failure:
                 if failure.fault.status != 400 or failure.fault.issue == "too-costly":
                     raise
@@ -96,14 +117,13 @@ class IncludedRecords:
 
         steps = [
             partial(search, kind, name)
-            for kind, served in self.interface.types.items()
+            for kind, served in (self.interface.types.items() if records else ())
             if source in ("*", kind)
             and served.source in ("chart", "directory")
             and "search-type" in served.interactions
             for name in _widest_references(kind, served.parameters.keys() & PARAMETERS[kind].keys())
         ]
-        found = Related.of(*await gather(steps, SEARCHES_AT_ONCE))
-        self._keep(Related(found.records, found.warnings, [source.strip("*")] * bool(found.skipped)))
+        return Related.of(*await gather(steps, SEARCHES_AT_ONCE))
 
     def _targets(self, include: str, item: ExtractedResource) -> Iterator[Name]:
         source, name, only, *_ = (*include.split(":"), "", "")
@@ -121,6 +141,10 @@ class IncludedRecords:
         skipped = [*related.skipped, *["Medication"] * bool(ambiguous)]
         self.warnings += related.warnings
         self.warnings += (f"{kind or 'Some'} records cannot be included for you here." for kind in skipped)
+
+
+def _is_patient(record: GrantedRecord) -> bool:
+    return record.item.resource_type == "Patient"
 
 
 def _widest_references(resource_type: str, names: set[str]) -> list[str]:

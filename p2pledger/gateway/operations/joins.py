@@ -5,10 +5,13 @@ reader has a grant for a record that satisfies each of its joins, so that record
 
 A search that names no patient is first narrowed by what the consents should allow, without asking the chain. Otherwise
 `Encounter?patient.name=Smith` would be logged for everybody who has an encounter.
+
+A chain also looks into contained resources, which no search finds. They are part of their record, and need no grant.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import compress
 from sys import maxsize
 from typing import Any
@@ -20,15 +23,26 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.operations.related import Related, RelatedRecords
 from p2pledger.gateway.search.definitions import PARAMETERS
-from p2pledger.gateway.search.joins import Criteria, Join, SortKey
+from p2pledger.gateway.search.joins import Criteria, Join, SortKey, names_in_chain
 from p2pledger.gateway.search.matching import sort_values, sorted_by
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
-from p2pledger.gateway.search.references import filters_for, name_of, names_of_record, referring_to, targets_in
+from p2pledger.gateway.search.references import filters_for, name_of, referring_to
+from p2pledger.gateway.sources.lists import Wanted
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
-from p2pledger.http.errors import RequestError
+from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD
+from p2pledger.http.errors import Fault, RequestError
 
 _NO_RECORD = ("_id", "p2pledger-nothing")
 """A filter for a search that is known to find nothing, but whose reader and parameters must still be checked."""
+_TOO_MANY_TO_EXAMINE = Fault(
+    400,
+    "too-costly",
+    "Too many records match the other parameters to check whether they contain a resource that satisfies this chain. "
+    "Add a patient, a date or a status, or send Prefer: handling=lenient to leave contained resources out.",
+)
+CONTAINED_SKIPPED = (
+    "Results may be missing: there are too many records to apply the chain to their contained resources."
+)
 
 
 @dataclass(slots=True)
@@ -38,7 +52,11 @@ class JoinedSearch:
     related: RelatedRecords
     patient: str | None
     """The patient whom the search names, if any."""
+    is_strict: bool = True
+    """Whether a search that cannot be exact is refused, and not answered with a warning."""
     _warnings: list[str] = field(default_factory=list)
+    _too_long: set[Criteria] = field(default_factory=set)
+    """The criteria whose filters alone have found too many records to examine."""
 
     async def page(self, criteria: Criteria, sort: Parameters, keys: Sequence[SortKey], part: Slice) -> Page:
         """Return a page of the results, in the order of the source's own `sort` or else of `keys`."""
@@ -93,13 +111,20 @@ class JoinedSearch:
     async def _joined(self, records: Sequence[GrantedRecord], join: Join, branch: Criteria) -> list[GrantedRecord]:
         """Return the records of a branch's type that are joined to these, and match the branch's own filters."""
         found, related, kind = list[GrantedRecord](), self.related, branch.resource_type
+        filters = branch.filters if branch.is_searchable else ()
         for patient, some in related.by_chart(records, self.patient).items():
             if join.is_reverse:
-                found += self._keep(await related.referrers(some, kind, join.name, patient, branch.filters))
+                found += self._keep(await related.referrers(some, kind, join.name, patient, filters))
             else:
                 names = [(kind, name) for name in self._targets(_items(some), join, kind)]
-                found += self._keep(await related.targets(some, names, patient, branch.filters))
-        return found
+                found += self._keep(await related.targets(some, names, patient, filters))
+        if join.is_reverse:
+            return found
+        contained = [
+            replace(one, item=x) for one in records for x in join.contained(one.item) if x.resource_type == kind
+        ]
+        found, unsearched = (found, contained) if branch.is_searchable else ([], found + contained)
+        return found + (branch.local_search().results(unsearched, lambda one: one.item.resource) if unsearched else [])
 
     async def _sort_values(self, records: Sequence[GrantedRecord], key: SortKey) -> list[list[Any]]:
         """Return each record's values for a sort key. It has none through a reference to a hidden record."""
@@ -110,8 +135,8 @@ class JoinedSearch:
         if (join := key.through) is None:
             return [values(one.item) for one in records]
         others = [x for one in join.branches for x in await self._joined(records, join, Criteria(one.resource_type))]
-        by_name = {name: values(one.item) for one in others for name in names_of_record(one.item)}
-        targets = (targets_in(one.item, join.parameter, self.related.base) for one in records)
+        by_name = {name: values(one.item) for one in others for name in names_in_chain(one.item)}
+        targets = (join.targets(one.item, self.related.base) for one in records)
         return [[value for name in names for value in by_name.get(name, ())] for names in targets]
 
     def _keep(self, related: Related) -> Sequence[GrantedRecord]:
@@ -125,9 +150,10 @@ class JoinedSearch:
 
     async def _narrow(self, criteria: Criteria, most: int = maxsize) -> Sequence[ExtractedResource]:
         """Return the records that should match, starting from whichever end of the search finds few enough."""
-        from_joins = [(join, min(most, PAGE_MAX)) for join in criteria.joins]
+        joins = sorted(criteria.joins, key=lambda join: not join.has_only_searchable_targets)
+        from_joins = [(join, min(most, PAGE_MAX)) for join in joins]
         from_filters = [(None, most)] if criteria.filters or not criteria.joins else []
-        *others, last = dict.fromkeys([*from_joins, *from_filters, *((join, most) for join in criteria.joins)])
+        *others, last = dict.fromkeys([*from_joins, *from_filters, *((join, most) for join in joins)])
         for first, first_max in others:
             try:
                 return await self._narrow_from(criteria, first, first_max, most)
@@ -141,33 +167,61 @@ class JoinedSearch:
     ) -> Sequence[ExtractedResource]:
         if first is None:
             return await self._among(criteria, [[]], most)
-        others = [item for branch in first.branches for item in await self._narrow(branch, first_max)]
+        unsearched = () if first.has_only_searchable_targets else await self._unsearched(criteria, first)
+        others = [item for one in first.branches if one.is_searchable for item in await self._narrow(one, first_max)]
         rest = replace(criteria, joins=tuple(one for one in criteria.joins if one is not first))
         kind = criteria.resource_type
         links = self._named_by(others, first, kind) if first.is_reverse else _referring(others, first)
-        return await self._among(rest, links, most)
+        return [*await self._among(rest, links, most), *await self._joining(unsearched, rest.joins)]
+
+    async def _unsearched(self, criteria: Criteria, join: Join) -> Sequence[ExtractedResource]:
+        """Return the records that may satisfy a chain, although no search from its other end leads to them."""
+        kind, count = criteria.resource_type, len(self._warnings)
+        try:
+            if criteria not in self._too_long:
+                is_wanted = partial(join.may_match_unsearched, base=self.related.base)
+                found = await self._preview(kind, criteria.filters, maxsize, is_wanted)
+                # These warnings would tell what a withheld record contains, such as the name of another patient.
+                told = (one for one in self._warnings[count:] if one not in (SHARED_WITHHELD, UNIDENTIFIED_WITHHELD))
+                self._warnings[count:] = [*told]
+                return found
+        except RequestError as failure:
+            if failure.fault.issue != "too-costly":
+                raise
+        self._too_long.add(criteria)
+        if self.is_strict:
+            raise RequestError(_TOO_MANY_TO_EXAMINE)
+        self._warnings.append(CONTAINED_SKIPPED)
+        return ()
 
     async def _among(self, criteria: Criteria, links: Sequence[Parameters], most: int) -> Sequence[ExtractedResource]:
         """Return the records that should match, out of those that any of these further filters finds."""
         found = [
             x for link in links for x in await self._preview(criteria.resource_type, [*link, *criteria.filters], most)
         ]
-        items = [*{name_of(item): item for item in found}.values()]
-        for join in criteria.joins:
+        return await self._joining([*{name_of(item): item for item in found}.values()], criteria.joins)
+
+    async def _joining(self, items: Sequence[ExtractedResource], joins: Sequence[Join]) -> Sequence[ExtractedResource]:
+        """Return those of these records that should satisfy all the joins."""
+        base = self.related.base
+        for join in joins:
             others = list[ExtractedResource]()
-            for branch in join.branches:
+            for branch in (one for one in join.branches if one.is_searchable):
                 kind = branch.resource_type
                 inner = _referring(items, join) if join.is_reverse else self._named_by(items, join, kind)
                 others += await self._among(branch, inner, maxsize)
-            items = [*compress(items, join.linked(items, others, self.related.base))]
+            linked = zip(items, join.linked(items, others, base), strict=True)
+            items = [item for item, is_linked in linked if is_linked or join.may_match_unsearched(item, base)]
         return items
 
-    async def _preview(self, resource_type: str, parameters: Parameters, most: int) -> Sequence[ExtractedResource]:
+    async def _preview(
+        self, resource_type: str, parameters: Parameters, most: int, is_wanted: Wanted | None = None
+    ) -> Sequence[ExtractedResource]:
         source = upstream_source(self.related.records)
         if source is None:
             raise RequestError(NEEDS_PATIENT)
         try:
-            found = await source.candidates(self.related.query, resource_type, parameters, most)
+            found = await source.candidates(self.related.query, resource_type, parameters, most, is_wanted)
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:  # The server does not have this type.
                 raise
@@ -177,7 +231,7 @@ class JoinedSearch:
 
     def _targets(self, items: Sequence[ExtractedResource], join: Join, resource_type: str) -> set[str]:
         """Return the ids or URLs of the records of one type that these refer to."""
-        targets = (target for item in items for target in targets_in(item, join.parameter, self.related.base))
+        targets = (target for item in items for target in join.stored_targets(item, self.related.base))
         return {name for kind, name in targets if kind in ("", resource_type)}
 
     def _named_by(self, items: Sequence[ExtractedResource], join: Join, resource_type: str) -> list[Parameters]:

@@ -6,7 +6,7 @@ apply to related records exactly as they do to any other.
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from p2pledger.fhir.directory_types import EQUIPMENT
@@ -122,7 +122,7 @@ class RelatedRecords:
         if patient is None:
             found = await self._across_charts(referrers, kind, [*filters_for(ids), *filters]) if ids else Related()
         elif kind == "Patient":
-            found = await self._in_chart(kind, patient, filters) if patient in ids else Related()
+            found = await self._patients(patient, ids, filters)
         else:
             found = await self._in_chart(kind, patient, [*filters_for(ids), *filters]) if ids else Related()
         shared = await self.equipment(referrers, kind, _missing(ids, found), filters)
@@ -132,6 +132,14 @@ class RelatedRecords:
         if patient is None or not kind:
             return found
         return Related.of(found, await self._in_other_charts(kind, [*filters_for(left), *filters]))
+
+    async def _patients(self, patient: str, ids: Sequence[str], filters: Parameters) -> Related:
+        """Return the Patients with these ids in one chart, which has one for each vault that holds a part of it."""
+        if patient not in ids and (not ids or upstream_source(self.records) is not None):
+            return Related()
+        found = await self._in_chart("Patient", patient, filters)
+        named = [one for one in found.records if one.item.resource.get("id") in ids]
+        return found if patient in ids and not named else replace(found, records=named)
 
     async def _by_url(self, kind: str, urls: set[Name], filters: Parameters) -> Related:
         if not urls or "url" not in PARAMETERS[kind]:
@@ -159,15 +167,34 @@ class RelatedRecords:
             return await _attempt(kind, in_directory)
         has_patients = any(one.item.resource_type == "Patient" for one in targets)
         if patient is None and has_patients and isinstance(self.records, MergedReader):
-            return await self._in_each_chart(targets, kind, parameters)  # Other sources answer only about one patient.
+            found = await self._in_each_chart(targets, kind, parameters)  # Other sources answer about one patient only.
+            return Related.of(found, await self._outside_charts(targets, kind, parameters))
         if patient is None and self._may_list:
             return await self._across_charts(targets, kind, parameters)
         found = Related(skipped=[kind]) if patient is None else await self._in_chart(kind, patient, parameters)
-        if kind in EQUIPMENT and self.interface.searches_across_charts and not has_patients:
+        if kind in EQUIPMENT and self.interface.searches_across_charts and not (has_patients or self._may_list):
             return Related.of(found, await _if_possible(in_directory))
-        if has_patients and name not in ("patient", "subject", patient_filter(kind, "")[0]):
-            return Related.of(found, await self._in_other_charts(kind, parameters))  # She may be a mother or a payer.
-        return found
+        return Related.of(found, await self._outside_charts(targets, kind, parameters))
+
+    async def whole_charts(self, patients: Sequence[GrantedRecord]) -> Related:
+        """Return all records of these Patients, with one search for each."""
+        kinds, scopes = self.interface.chart_types, self.query.caller.scopes
+        types = [
+            one for one in kinds if scopes.cover(one, "s") and "search-type" in self.interface.types[one].interactions
+        ]
+        search = partial(self.records.search, self.query, types)
+        steps = [
+            partial(_attempt, "", partial(search, one.patient, (), WHOLE)) for one in patients if one.patient and types
+        ]
+        return Related.of(Related(skipped=[""] * (len(types) < len(kinds))), *await gather(steps, SEARCHES_AT_ONCE))
+
+    def in_lists(self, records: Sequence[GrantedRecord]) -> "tuple[RelatedRecords, list[GrantedRecord]]":
+        """Return our own server alone, with those of these records whose referrers it can list across charts."""
+        source, merged = upstream_source(self.records), self.records
+        if source is None or not self._may_list:
+            return self, []
+        own = [one for one in records if not isinstance(merged, MergedReader) or merged.is_own(one.item)]
+        return replace(self, records=source), own
 
     # Searching
 
@@ -185,11 +212,24 @@ class RelatedRecords:
         if not self._may_list:
             return Related(skipped=[kind])
         try:
-            return await _attempt(kind, partial(self.records.across_charts, self.query, kind, parameters, WHOLE))
+            return Related.of(await self.records.across_charts(self.query, kind, parameters, WHOLE))
         except RequestError as failure:
-            if failure.fault is not SEARCH_REFUSED or all(one.patient is None for one in records):
+            if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM) and any(one.patient for one in records):
+                return await self._in_each_chart(records, kind, parameters)
+            if failure.fault.status not in (403, 404):
                 raise
-        return await self._in_each_chart(records, kind, parameters)
+            return Related(skipped=[kind])
+
+    async def _outside_charts(self, targets: Sequence[GrantedRecord], kind: str, parameters: Parameters) -> Related:
+        """Return the referrers that do not name the targets' patients, such as a worklist or a newborn's stay."""
+        own, listed = self.in_lists(targets)
+        source, name = upstream_source(own.records), parameters[0][0]
+        is_complete = name in ("patient", patient_filter(kind, "")[0]) or (kind, name) == ("Provenance", "target")
+        is_complete |= name == "subject" and all(one.item.resource_type == "Patient" for one in targets)
+        if source is None or not listed or is_complete or not source.upstream.traits.can_search(kind, name):
+            return Related()
+        patients = {one.patient for one in listed if one.patient is not None}
+        return await _if_possible(partial(source.outside_charts, self.query, kind, parameters, patients))
 
     async def _in_other_charts(self, kind: str, parameters: Parameters) -> Related:
         source = upstream_source(self.records)

@@ -74,6 +74,8 @@ class ReleasedPage:
     has_provenance: bool = False
     has_ignored: bool = False
     """Whether the client asked for lenient handling, and a parameter was ignored."""
+    is_list: bool = False
+    """Whether staff have searched without naming one patient, so that whole patients may be missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +104,7 @@ class SearchPages:
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
+        first = replace(first, is_list=search.is_list, is_strict=is_strict)
         return replace_field(await self._page(first), has_ignored=bool(search.ignored))
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
@@ -181,7 +184,7 @@ class SearchPages:
     async def _page(self, cursor: PageCursor) -> ReleasedPage:
         order, is_first = self.orders.get(cursor.order), not cursor.order
         page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
-        has_more = cursor.count > 0 and cursor.start + cursor.count < page.total
+        has_more = cursor.count > 0 and cursor.start + cursor.count < max(page.total, len(page.order))
         page = page.with_warnings(cursor.warnings)
         if order is not None:
             page = replace_field(page, may_tell_total=cursor.has_total)
@@ -210,6 +213,7 @@ class SearchPages:
             cursor.subset,
             is_history=cursor.path[-1] == "_history",
             has_provenance=page.is_merged or cursor.path[-1] == "$everything",
+            is_list=cursor.is_list and not self.query.caller.is_patient,
         )
 
     async def _results(self, cursor: PageCursor, part: Slice) -> Page:
@@ -245,7 +249,7 @@ class SearchPages:
         )
         criteria = Criteria(kind, filters, joins_in(self.interface, kind, cursor.joins))
         keys = sort_keys_in(self.interface, kind, cursor.joins)
-        return await JoinedSearch(related, cursor.patient).page(criteria, sort, keys, part)
+        return await JoinedSearch(related, cursor.patient, cursor.is_strict).page(criteria, sort, keys, part)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
         page = await self.records.history(self.query, *cursor.path[:2])

@@ -1,9 +1,10 @@
 """Serve the upstream server's directory: the people, places, equipment, forms and codes that belong to no chart.
 
-Most of these records are public. One that has a security label, or contains a patient's record, has no consent and no
+Most of these records are public. One that has a security label, or names a patient or her record, has no consent and no
 log of its own. It is therefore shown only because a patient's visible record refers to it, under that record's grant.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
@@ -23,12 +24,11 @@ from p2pledger.gateway.search.references import comma_lists, filters_for, name_o
 from p2pledger.gateway.upstream.charts import place, read_if_exists, search_type
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.upstream.ownership import mentioned_patients, refers_to_a_chart
 from p2pledger.http.errors import RequestError
 
 _PRESCRIPTIONS = ("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration")
 UNKNOWN_LABELS = "Some results are withheld, because they have security labels that the gateway does not know."
-_PARTS = ("DeviceMetric", "Slot")
-"""The directory types that count as labelled if they are part of a patient's device or schedule."""
 _PUBLIC = Grant(Basis.PUBLIC)
 
 
@@ -50,7 +50,7 @@ class DirectoryRecords:
 
     async def split_by_label(self, found: UpstreamResult) -> DirectoryResults:
         """Split the results into public and labelled records, and leave out those that belong to a chart."""
-        doubtful = [one for one in found.items if one.resource_type not in DIRECTORY or one.resource_type in _PARTS]
+        doubtful = [x for x in found.items if x.resource_type not in DIRECTORY or refers_to_a_chart(self.upstream, x)]
         placed = await place(self.upstream, doubtful)
         unowned, personal = {*map(id, placed.in_directory)}, {id(one.item) for one in placed.in_charts}
         items = [one for one in found.items if one.resource_type in DIRECTORY or id(one) in unowned]
@@ -63,7 +63,8 @@ class DirectoryRecords:
         marked = await self.labeller.are_marked(items)
         public, labelled = list[ExtractedResource](), list[ExtractedResource]()
         for item, is_marked in zip(items, marked, strict=True):
-            (public if is_marked is False and not self.upstream.owners(item) else labelled).append(item)
+            is_personal = self.upstream.owners(item) or mentioned_patients(self.upstream, item)
+            (public if is_marked is False and not is_personal else labelled).append(item)
         return DirectoryResults(_PUBLIC.for_records(public), labelled, [LOOKUP_FAILED] if None in marked else [])
 
     def unknown_labels(self, hidden: Iterable[ExtractedResource]) -> list[str]:
@@ -113,21 +114,20 @@ class DirectoryRecords:
         self, referrers: Sequence[GrantedRecord], labelled: Sequence[ExtractedResource]
     ) -> list[GrantedRecord]:
         """Return each labelled record that one of the patient's records refers to, under that record's grant."""
-        by_target = {
-            "/".join(target): one
-            for one in (referrers if labelled else ())
-            if one.patient is not None
-            for target in one.item.derived(referred_to, self.upstream.base)
-        }
-        found = ((by_target.get(name_of(item)), item) for item in labelled)
-        return [one.attach(item) for one, item in found if one and self._is_covered_by(one, item)]
+        by_target = defaultdict[str, list[GrantedRecord]](list)
+        for one in (x for x in (referrers if labelled else ()) if x.patient is not None):
+            for target in one.item.derived(referred_to, self.upstream.base):
+                by_target["/".join(target)].append(one)
+        found = ((item, [x for x in by_target[name_of(item)] if self._is_covered_by(x, item)]) for item in labelled)
+        return [covering[-1].attach(item) for item, covering in found if covering]
 
     def _is_covered_by(self, referrer: GrantedRecord, item: ExtractedResource) -> bool:
-        """Return whether the decision about a referrer covers the patients' records that a directory record contains.
+        """Return whether the decision about a referrer covers the patients that a directory record names or contains.
 
         Only a Medication passes its labels on to the records that refer to it.
         """
-        return self.upstream.owners(item) <= ({referrer.patient} if item.resource_type == "Medication" else set())
+        covered = {referrer.patient} if item.resource_type == "Medication" else set()
+        return self.upstream.owners(item) <= covered and mentioned_patients(self.upstream, item) <= {referrer.patient}
 
     async def operation(self, path: Sequence[str], arguments: Parameters) -> ExtractedResource:
         """Run a terminology operation. One that names or returns a labelled record is answered with NOT_FOUND."""

@@ -5,8 +5,9 @@ is left. Hidden matches are not logged as denials, or one search for a common na
 patients and use up the reader's quota of denials.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from typing import TypeAlias
 
 from p2pledger.fhir.directory_types import EQUIPMENT
 from p2pledger.fhir.spans import ExtractedResource
@@ -18,7 +19,7 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.directory import DirectoryRecords
-from p2pledger.gateway.sources.matches import Match, Matcher, Preview, is_allowed, opened
+from p2pledger.gateway.sources.matches import Match, Matcher, Preview, Verdicts, is_allowed, opened
 from p2pledger.gateway.sources.withheld import (
     SHARED_WITHHELD,
     UNIDENTIFIED_WITHHELD,
@@ -26,9 +27,11 @@ from p2pledger.gateway.sources.withheld import (
     mentionable_unidentified,
 )
 from p2pledger.gateway.upstream.charts import ChartRecord, place, search_type
-from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.http.errors import TOO_MANY, RequestError
 
+Wanted: TypeAlias = Callable[[ExtractedResource], bool]
+"""A condition that the server cannot evaluate. It is applied to the server's results before any consent is."""
 TOO_MANY_PATIENTS = replace(
     TOO_MANY, text="This search finds the records of too many patients. Narrow it, for example by location or date."
 )
@@ -55,41 +58,53 @@ class OverlayLists:
     matcher: Matcher
     directory: DirectoryRecords
     patients_max: int
+    is_wanted: Wanted | None = None
+
+    async def find(self, resource_type: str, parameters: Parameters) -> UpstreamResult:
+        """Return the server's results that are wanted, including hidden ones."""
+        found = await search_type(self.upstream, resource_type, parameters)
+        return found if self.is_wanted is None else replace(found, items=[*filter(self.is_wanted, found.items)])
 
     async def search(
         self, query: RecordQuery, requester: Requester, resource_type: str, parameters: Parameters, part: Slice
     ) -> Page:
         """Return a page. The chain decides about every patient of whom it tells anything, in one round."""
-        found = await search_type(self.upstream, resource_type, parameters)
+        found = await self.find(resource_type, parameters)
         items = found.items
         if part.order is not None:  # Only the first page needs all results.
             keys = {*part.keys, *_following(part).keys}
             items = [item for item in items if name_of(item) in keys]
         results = await self._results(query, requester, items, parameters)
-        has_total = _is_countable(results.listed, part)
+        results, verdicts = await self._decided(query, results, part)
+        if not verdicts and part.count is not None:
+            await self.matcher.authoriser.timing.wait()
 
-        async def open_page(
-            wanted: Sequence[Match | GrantedRecord], counted: Sequence[Match | GrantedRecord]
-        ) -> Opened:
-            told = counted if has_total or part.order is not None else _told_without_total(counted, part)
-            asked = [one for one in told if isinstance(one, Match)]
-            verdicts = await self.matcher.decide(query, (x for one in (*asked, *results.mentioned) for x in one.shares))
-            if not asked and part.count is not None:
-                await self.matcher.authoriser.timing.wait()
+        async def open_page(wanted: Sequence[Match | GrantedRecord], _: Sequence[Match | GrantedRecord]) -> Opened:
             granted = opened([one for one in wanted if isinstance(one, Match)], verdicts)
-            refused = {one.key for one in asked if not is_allowed(one, verdicts)} - {one.key for one in wanted}
-            public = (one for one in wanted if isinstance(one, GrantedRecord))
-            return Opened([*granted.records, *public], granted.grants, refused)
+            return Opened([*granted.records, *(x for x in wanted if isinstance(x, GrantedRecord))], granted.grants)
 
         page = await gate.select(query, results.listed, part, open_page)
         page = page.with_warnings((*found.warnings, *results.warnings))
-        return replace(page, may_tell_total=has_total, spans_charts=True)
+        return replace(page, may_tell_total=_is_countable(results.listed, part), spans_charts=True)
+
+    async def _decided(self, query: RecordQuery, results: _Results, part: Slice) -> tuple[_Results, Verdicts]:
+        """Ask the chain before the page is cut, and leave out what it denies, as after a very recent revocation.
+
+        That takes another round only in a long list, where undecided matches move up.
+        """
+        while True:
+            asked = _told(results.listed, part)
+            verdicts = await self.matcher.decide(query, (x for one in (*asked, *results.mentioned) for x in one.shares))
+            denied = {one.key for one in asked if not is_allowed(one, verdicts)}
+            results = replace(results, listed=[one for one in results.listed if one.key not in denied])
+            if all(is_allowed(one, verdicts) for one in _told(results.listed, part)):
+                return results, verdicts
 
     async def candidates(
         self, query: RecordQuery, requester: Requester, resource_type: str, parameters: Parameters
     ) -> Preview:
         """Return what `search` would find and the labelled directory records, without asking the chain."""
-        found = await search_type(self.upstream, resource_type, parameters)
+        found = await self.find(resource_type, parameters)
         results = await self._results(query, requester, found.items, parameters)
         return Preview([*(one.item for one in results.listed), *results.labelled], (*found.warnings, *results.warnings))
 
@@ -143,6 +158,8 @@ def _short_length(listed: Sequence[Match | GrantedRecord]) -> int:
     return len(listed)
 
 
-def _told_without_total(listed: Sequence[Match | GrantedRecord], part: Slice) -> Sequence[Match | GrantedRecord]:
-    """Return the results of which a page without a total tells: that the list is long, and that a page follows."""
-    return listed[: max(_short_length(listed), _following(part).start) + 1]
+def _told(listed: Sequence[Match | GrantedRecord], part: Slice) -> list[Match]:
+    """Return the matches of which a page tells. Without a total, it tells that the list is long and a page follows."""
+    if part.order is None and not _is_countable(listed, part):
+        listed = listed[: max(_short_length(listed), _following(part).start) + 1]
+    return [one for one in listed if isinstance(one, Match)]

@@ -143,12 +143,16 @@ class MergedReader:
 
     # Other sources' records by their ids
 
+    def is_own(self, item: ExtractedResource) -> bool:
+        """Return whether a record is from our own source."""
+        return self._source_of(str(item.resource.get("id"))) is None
+
     def _source_of(self, identifier: str) -> ChartSource | None:
         return next((one for one in self.others if one.aliases and identifier.startswith(one.aliases.prefix)), None)
 
     def _remember(self, search: ChartSearch, records: Sequence[GrantedRecord]) -> None:
         """Note where other sources' records are, and the records that they refer to."""
-        foreign = [one for one in records if self._source_of(str(one.item.resource.get("id"))) is not None]
+        foreign = [one for one in records if not self.is_own(one.item)]
         for name in {name for one in foreign for name in (name_of(one.item), *_referred_to(one.item))}:
             self._locator.note(search.query, name, Location(search.patient))
         for name, referrer in {name_of(item): one for one in foreign for item in one.referenced}.items():

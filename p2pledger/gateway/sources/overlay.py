@@ -27,7 +27,7 @@ from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
-from p2pledger.gateway.sources.lists import OverlayLists
+from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
@@ -39,7 +39,6 @@ from p2pledger.gateway.upstream.charts import (
     place,
     read_if_exists,
     search_chart,
-    search_type,
 )
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.downloads import FileDownload
@@ -320,21 +319,29 @@ class OverlayReader:
         page = await self._lists.search(query, await self._list_requester(query), resource_type, parameters, part)
         return self._remember_targets(query, page)
 
-    async def candidates(self, query: RecordQuery, resource_type: str, parameters: Parameters, most: int) -> Preview:
+    async def outside_charts(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, patients: Collection[str]
+    ) -> Page:
+        """Return the matches that a search of these patients' charts misses, because they name another or none."""
+        lists = replace(self._lists, is_wanted=lambda item: self.upstream.owners(item).isdisjoint(patients))
+        page = await lists.search(query, await self._list_requester(query), resource_type, parameters, WHOLE)
+        return self._remember_targets(query, page)
+
+    async def candidates(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, most: int, is_wanted: Wanted | None
+    ) -> Preview:
         """Return at least what a search without a patient would show. Raise TOO_MANY if the server has more."""
-        upstream, patient = (
-            replace(self.upstream, records_max=min(most, self.upstream.records_max)),
-            query.caller.patient,
-        )
+        upstream = replace(self.upstream, records_max=min(most, self.upstream.records_max))
+        lists, patient = replace(self._lists, upstream=upstream, is_wanted=is_wanted), query.caller.patient
         await self._require_staff_or_patient(query)
         if resource_type in DIRECTORY or (patient is not None and resource_type in EQUIPMENT):
-            found = await search_type(upstream, resource_type, parameters)
+            found = await lists.find(resource_type, parameters)
             return Preview(found.items, found.warnings)
         if patient is None:
-            lists = replace(self._lists, upstream=upstream)
             return await lists.candidates(query, await self._list_requester(query), resource_type, parameters)
-        found = await search_type(upstream, resource_type, [patient_filter(resource_type, patient), *parameters])
-        return await self.preview(query, patient, found.items)
+        found = await lists.find(resource_type, [patient_filter(resource_type, patient), *parameters])
+        preview = await self.preview(query, patient, found.items)
+        return replace(preview, warnings=(*found.warnings, *preview.warnings))
 
     async def _list_requester(self, query: RecordQuery) -> Requester:
         requester = await self.authoriser.requester(query)

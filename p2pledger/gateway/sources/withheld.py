@@ -33,7 +33,9 @@ def may_mention(item: ExtractedResource, patients: Collection[str], parameters: 
         parameter = PARAMETERS[item.resource_type].get(plain)
         if parameter is None or parameter.kind != "reference" or modifier == "missing":
             continue
-        targets = targets_in(item, parameter, base)
+        if "\\" in value or modifier not in ("", *PARAMETERS):  # The server would read the value differently.
+            return False
+        targets = (one for one in targets_in(item, parameter, base) if modifier in ("", one[0]))
         harmless = [one for one in targets if one[0] in DIRECTORY or (one[0] == "Patient" and one[1] in patients)]
         if {text for one in harmless for text in (one[1], "/".join(one))}.isdisjoint(value.split(",")):
             return False

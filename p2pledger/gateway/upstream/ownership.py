@@ -5,12 +5,13 @@ worklist does to those whose visits it lists. A Provenance also belongs to the p
 directory's only if it is known to concern no patient. `charts.place` fetches what these rules need.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from p2pledger.fhir.directory_types import DIRECTORY, EQUIPMENT
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import ABOUT, USUALLY
+from p2pledger.fhir.subjects import ABOUT, UNKNOWN, USUALLY
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import Name, addresses_in, referred_to, target_of
@@ -23,6 +24,8 @@ ADMINISTRATIVE = frozenset(
 _THINGS = frozenset({"Device", "Location", "Medication", "Organization", "Substance"})
 """A record of any type is the directory's if its subject is one of these, as with a refrigerator's temperature."""
 _FURTHER_SUBJECTS: Mapping[str, tuple[str, ...]] = {"List": ("entry.item",), "Task": ("focus",)}
+_PATIENT_ADDRESS = re.compile(r"(^|/)Patient[/?]")
+_PATIENT_TYPE = ("Patient", "http://hl7.org/fhir/StructureDefinition/Patient")
 
 
 def patients_of(upstream: Upstream, item: ExtractedResource) -> frozenset[str]:
@@ -31,6 +34,35 @@ def patients_of(upstream: Upstream, item: ExtractedResource) -> frozenset[str]:
         return owners
     referred = () if item.resource_type == "Provenance" else item.derived(referred_to, upstream.base)
     return frozenset(name for kind, name in referred if kind == "Patient")
+
+
+def mentioned_patients(upstream: Upstream, item: ExtractedResource) -> frozenset[str]:
+    """Return the patients that a record refers to or contains anywhere, with UNKNOWN for any without an id here."""
+    return item.derived(_mentioned, upstream.base)
+
+
+def _mentioned(item: ExtractedResource, base: str) -> frozenset[str]:
+    return frozenset(name for value in item.resource.values() for name in _patients_in(value, base))
+
+
+def _patients_in(value: object, base: str) -> Iterator[str]:
+    if isinstance(value, dict):
+        address, stated = value.get("reference"), value.get("type")
+        is_named = isinstance(address, str) or "display" in value or isinstance(value.get("identifier"), dict)
+        if isinstance(address, str) and _PATIENT_ADDRESS.search(address):
+            yield (target_of(address, base) or ("", UNKNOWN))[1]
+        elif value.get("resourceType") == "Patient" or (is_named and stated in _PATIENT_TYPE):
+            yield UNKNOWN
+    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from _patients_in(inner, base)
+
+
+def refers_to_a_chart(upstream: Upstream, item: ExtractedResource) -> bool:
+    """Return whether a directory record refers to what may be a patient's record, as a bed does to its stay.
+
+    A study's Group does not count, because the reference says nothing about its members.
+    """
+    return any(name and name[0] != "Group" for name in anchors(upstream, item))
 
 
 def needs_no_patient(upstream: Upstream, item: ExtractedResource) -> bool:
@@ -54,7 +86,7 @@ def _provenance_targets(item: ExtractedResource, base: str) -> list[Name | None]
 
 
 def _chart_references(item: ExtractedResource, base: str) -> list[Name | None]:
-    found: list[Name | None] = [None] * any(_vague_references(item))
+    found: list[Name | None] = [None] * (any(_vague_references(item)) or UNKNOWN in item.derived(_mentioned, base))
     for address in addresses_in(item.resource, "reference"):
         name, kind = target_of(address, base), address.partition("/_history/")[0].split("/")[-2:][0]
         if not address.startswith("#") and kind not in DIRECTORY and (name is None or name[0] != "Patient"):

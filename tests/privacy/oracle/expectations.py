@@ -89,9 +89,11 @@ class Oracle(Access):
 
     def _may_know_membership(self, caller: Caller, export: queries.Export, record: Record) -> Verdict:
         group = self.state.current.get(export.group)
-        if group is None or group.label is None or record.chart is None:
+        charts = [record.chart] if record.chart else record.members  # A joint record comes with any of its charts.
+        if group is None or group.label is None or not charts:
             return YES
-        members = [one for one in self.identities(record.chart) if one in group.members and self.state.chart(one)]
+        identities = [one for chart in charts for one in self.identities(chart)]
+        members = [one for one in identities if one in group.members and self.state.chart(one)]
         labels = frozenset([group.label])
         return max((self.allows(caller, Record("Group", group.id, one), labels) for one in members), default=NO)
 

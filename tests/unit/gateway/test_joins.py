@@ -3,6 +3,7 @@
 import pytest
 
 from p2pledger.gateway.operations import joins
+from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.wallet.consents import EVERYTHING
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
@@ -59,6 +60,18 @@ INCLUDED = {
     "Location?_id=ward&_revinclude=Encounter:location&_include:iterate=Encounter:patient": {"stay-ann", "ann"},
     "QuestionnaireResponse?patient=ann&_include=QuestionnaireResponse:questionnaire": {"form-2"},
 }  # fmt: skip
+
+
+def report(name, family, **more):
+    """Return a report that contains its performer, her role, and a result that refers back to the report."""
+    contained = [
+        resource("Practitioner/weber", name=[{"family": family}]),
+        resource("PractitionerRole/role", practitioner=ref("#weber"), organization=ref("Organization/city")),
+        resource("Practitioner/other", name=[{"family": "Other"}]),
+        observation("value", focus=[ref("#")], valueQuantity={"value": 5}),
+    ]
+    references = {"performer": [ref("#weber")], "resultsInterpreter": [ref("#role")], "result": [ref("#value")]}
+    return resource(f"DiagnosticReport/{name}", status="final", contained=contained, **references, **more)
 
 
 def fill(place):
@@ -150,8 +163,90 @@ async def test_operations_collect_the_records_around_a_visit_a_letter_or_a_patie
 
 @pytest.mark.extended("privacy")
 async def test_a_vault_evaluates_chains_within_a_chart(tmp_path):
-    async with vault_place(tmp_path) as place:
+    async with vault_place(tmp_path, sample=False) as place:
         ann = {"subject": ref("Patient/ann")}
-        await place.take(*({**one, **ann} for one in (*CHART[:3], resource("Encounter/stay-ann", status="finished"))))
+        stay, own = resource("Encounter/stay-ann", status="finished"), report("own", "Weber")
+        await place.take(resource("Patient/ann"), *({**one, **ann} for one in (*CHART[:3], stay, own)))
+        assert ids(await place.ask("GET", "DiagnosticReport?patient=ann&_id=own&performer.family=Weber")) == ["own"]
+        answer = await place.ask("GET", "Patient?_id=ann&_revinclude=*")
+        assert {"report", "panel", "own", "stay-ann"} <= {*found(answer, "include")}
         for query, expected in (("result.encounter.status=finished", ["report"]), ("result.code=2823-3", [])):
             assert ids(await place.ask("GET", f"DiagnosticReport?patient=ann&_id=report&{query}")) == expected
+
+
+@pytest.mark.slow
+async def test_a_chain_looks_into_the_resources_that_a_visible_record_contains(place):
+    fill(place)
+    put(place, *(report(name, name.title(), subject=ref("Patient/ann")) for name in ("weber", "adler")))
+    put(place, report("secret", "Weber", subject=ref("Patient/ben"), **HIV))
+    for query, expected in {
+        "performer.family=Weber": ["report", "weber"],
+        "performer.family=Other": [],
+        "performer._id=weber": ["report"],
+        "results-interpreter:PractitionerRole.practitioner.family=Adler": ["adler"],
+        "results-interpreter:PractitionerRole.organization._id=city": ["weber", "adler"],
+        "result.focus:DiagnosticReport._id=adler": ["adler"],
+        "performer.family=Adler,Weber&_sort=performer.family": ["adler", "report", "weber"],
+    }.items():
+        for patient in ("patient=ann&", ""):
+            answer = await place.get(f"DiagnosticReport?{patient}{query}")
+            assert (found(answer), warnings(answer)) == (expected, []), patient + query
+    assert found(await place.get("Patient?_has:DiagnosticReport:patient:performer.family=Adler")) == ["ann"]
+    assert place.log("ben") == []
+    answer = await place.get("DiagnosticReport?patient=ann&_id=adler&result.value-quantity=5")
+    assert (answer.status_code, "contained" in answer.text) == (400, True)
+    assert found(await place.get("DiagnosticReport?patient=ben&result.value-quantity=5")) == []
+
+
+@pytest.mark.extended("privacy")
+async def test_a_chain_over_too_many_records_to_examine_is_refused_unless_the_client_is_lenient(place):
+    fill(place)
+    put(place, *(report(name, "Adler", subject=ref("Patient/ann")) for name in "abcd"))
+    object.__setattr__(place.running.fhir.reads.records.upstream, "records_max", 4)
+    path = "DiagnosticReport?performer.family=Weber"
+    answer = await place.get(path)
+    assert (answer.status_code, "contain" in answer.text) == (400, True)
+    answer = await place.get(f"{path}&_summary=count", Prefer="handling=lenient")
+    assert joins.CONTAINED_SKIPPED in warnings(answer)
+
+
+@pytest.mark.extended("privacy")
+async def test_a_chain_is_applied_by_the_gateway_to_a_type_that_the_server_cannot_search_by_it(place, monkeypatch):
+    fill(place)
+    listed = [{"type": one} for one in ("Patient", "DiagnosticReport", "Organization")]
+    listed.append({"type": "Practitioner", "searchParam": [{"name": "_id", "type": "token"}]})
+
+    async def capabilities(_):
+        return {"rest": [{"mode": "server", "resource": listed}]}
+
+    monkeypatch.setattr(Upstream, "capabilities", capabilities)
+    for patient in ("patient=ann&", ""):
+        answers = [await place.get(f"DiagnosticReport?{patient}performer.name={one}") for one in ("Weber", "Adler")]
+        assert [*map(found, answers)] == [["report"], []]
+
+
+@pytest.mark.slow
+async def test_a_search_in_one_chart_finds_the_referrers_that_name_another_patient_or_none(place):
+    admit(place, "ann")
+    admit(place, "baby", partOf=ref("Encounter/stay-ann"), consents=False)
+    stay = ref("Encounter/stay-ann")
+    put(place, resource("Task/job", focus=stay), resource("List/work", entry=[{"item": stay}]))
+    assert found(await place.get("Encounter?patient=ann&_list=work")) == ["stay-ann"]
+    path = "Encounter?patient=ann&_revinclude=Task:focus&_revinclude=Encounter:part-of"
+    assert found(await place.get(path), "include") == ["job"]
+    place.consent("baby")
+    assert found(await place.get(path), "include") == ["job", "stay-baby"]
+
+
+@pytest.mark.extended("privacy")
+@pytest.mark.usefixtures("without_leases")
+async def test_a_wildcard_asks_the_chain_only_about_what_it_finds(place):
+    admit(place, "ann", observation("pulse", **AT_STAY))
+    await place.get("Location")
+    before = rounds(place)
+    assert found(await place.get("Encounter?patient=ann&_revinclude=*"), "include") == ["pulse"]
+    assert rounds(place) - before == 2
+    for token in (place.token(), place.token(patient="ann")):
+        before = rounds(place)
+        assert {*found(await place.get("Patient?_id=ann&_revinclude=*", **token), "include")} == {"pulse", "stay-ann"}
+        assert rounds(place) - before <= 3

@@ -1,15 +1,18 @@
 """A search across patients shows what each of them allows, logs each, and costs one round to the chain."""
 
+from dataclasses import replace
+
 import pytest
 import trio
 
+from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.search.references import short_searches
 from p2pledger.gateway.sources import lists
-from tests.unit.gateway.place import DEFAULT_LEASES, place_in
+from tests.unit.gateway.place import DEFAULT_LEASES, observation, place_in
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.ward import WARD, admit, all_pages, found, logged, put, ref, resource, rounds, warnings
 
-WITH_PATIENTS = f"{WARD}&_include=Encounter:patient&_revinclude=Flag:encounter"
+WITH_PATIENTS = f"{WARD}&_include=Encounter:patient&_revinclude=Observation:encounter"
 
 
 def test_a_long_list_of_alternatives_is_split_but_a_negated_one_is_not():
@@ -26,15 +29,19 @@ async def test_a_ward_of_forty_opens_with_one_round_to_the_chain_and_refreshes_w
         names = [f"p{number:02}" for number in range(40)]
         for name in names:
             admit(place, name)
+        admit(place, "closed", consents=False)
+        put(place, observation("pulse", subject=ref("Patient/p39"), encounter=ref("Encounter/stay-p39")))
         await place.get("Location")  # The reader's first request registers her on the chain.
         counts = [rounds(place)]
         for _ in range(2):
             answer = await place.get(WITH_PATIENTS)
-            assert (found(answer), found(answer, "include")) == ([f"stay-{one}" for one in names], names)
+            assert (found(answer), found(answer, "include")) == ([f"stay-{x}" for x in names], [*names, "pulse"])
             counts.append(rounds(place))
         assert (counts[1] - counts[0], counts[2] - counts[1]) == (1, 0)
-        assert [len(place.log(name)) for name in names] == [1] * 40
-        assert await logged(place, "p39") == {"Encounter/stay-p39", "Patient/p39"}
+        assert [len(place.log(name)) for name in (*names, "closed")] == [1] * 40 + [0]
+        expected = [{f"Encounter/stay-{name}", f"Patient/{name}"} for name in names]
+        expected[-1].add("Observation/pulse")
+        assert [await logged(place, name) for name in (*names, "closed")] == [*expected, set()]
 
 
 @pytest.mark.extended("privacy")
@@ -146,3 +153,38 @@ async def test_an_include_reaches_another_patient_under_her_own_consent(place):
     place.consent("mother")
     assert found(await place.get(path), "include") == ["stay-mother"]
     assert await logged(place, "mother") == {"Encounter/stay-mother"}
+
+
+@pytest.mark.slow
+async def test_every_list_says_that_it_may_be_incomplete_although_nobody_is_hidden(place):
+    def notices(answer):
+        tags = [one["code"] for one in answer.json()["meta"]["tag"]]
+        return "hidden-left-out" in tags, "hidden-patients" in answer.headers
+
+    for name in ("ann", "ben"):
+        admit(place, name)
+    put(place, resource("Location/ward"))
+    for path in (f"{WARD}&_count=1", "Location?_revinclude=Encounter:location", "Patient?family=Nobody"):
+        assert {*map(notices, await all_pages(place, path))} == {(True, True)}, path
+    assert notices(await place.get(WARD, **place.token(patient="ann"))) == (True, True)
+    assert notices(await place.get("Encounter?patient=ann")) == (False, False)
+    own = place.token("ann", "patient/*.rs", fhirUser="Patient/ann")
+    assert notices(await place.get(WARD, **own)) == (False, False)
+
+
+@pytest.mark.extended("privacy")
+@pytest.mark.parametrize("counted_max", [200, 1])
+async def test_a_patient_whom_the_chain_denies_unexpectedly_takes_no_place_on_a_page(place, monkeypatch, counted_max):
+    for name in ("ann", "ben", "cem", "dia"):
+        admit(place, name)
+    original = Authoriser.decide
+
+    async def decide(authoriser, query, patient, *others):
+        verdict = await original(authoriser, query, patient, *others)
+        return replace(verdict, places=frozenset()) if patient == "ann" else verdict
+
+    monkeypatch.setattr(Authoriser, "decide", decide)
+    monkeypatch.setattr(lists, "PAGE_MAX", counted_max)
+    pages = await all_pages(place, f"{WARD}&_count=1")
+    assert [*map(found, pages)] == [["stay-ben"], ["stay-cem"], ["stay-dia"]]
+    assert {one.json().get("total") for one in pages} == {3 if counted_max > 1 else None}

@@ -48,6 +48,7 @@ KNOWN = (
         (resource("Task/x", basedOn=[{"identifier": {"value": "order-7"}}]), "unidentified"),
         (resource("List/x", entry=[{"item": ref("https://elsewhere.example/Patient/1")}]), "unidentified"),
         (resource("List/x", entry=[{"item": ref("#1")}], contained=[resource("Patient/1")]), "unidentified"),
+        (resource("Task/x", requester={"type": "Patient", "display": "Jane Doe"}), "unidentified"),
         (resource("Provenance/x", target=[ref("Medication/drug")]), "unidentified"),
     ],
 )
@@ -90,7 +91,8 @@ async def test_the_warning_does_not_tell_who_else_a_record_is_about(place):
     admit(place, "ann")
     admit(place, "ben", consents=False)
     put(place, CLASS, {**CLASS, "id": "therapy", **HIV})
-    for query in ("patient=ann&actor=Patient/ben", "patient=ann&actor=ben,cem", "patient=ben,cem", "_id=therapy"):
+    queries = ("patient=ann&actor=Patient/ben", "patient=ann&actor=ben,cem", "patient=ben,cem", "_id=therapy")
+    for query in (*queries, "actor:Patient=gym,ben", "actor=x\\,Patient/ann,Patient/ben"):
         assert warnings(await place.get(f"Appointment?{query}")) == [], query
     assert warnings(await place.get("Appointment?patient=ann,ben")) == [SHARED_WITHHELD]
 
@@ -150,3 +152,27 @@ async def test_terminology_is_passed_on_unless_it_is_labelled(place, monkeypatch
     for path in ("ValueSet/secret/$expand", "ValueSet/$validate-code?url=urn:secret&code=1"):
         assert (await place.get(path)).status_code == 404, path
     assert (await place.get("ValueSet/open/$expand", who="stranger")).status_code == 403
+
+
+@pytest.mark.slow
+async def test_a_directory_record_that_names_a_patient_is_shown_only_beside_her_own_record(place):
+    def bed(name, occupant):
+        return resource(f"Location/{name}", extension=[{"url": "urn:example:occupant", "valueReference": occupant}])
+
+    admit(place, "ann", ward="hers")
+    admit(place, "cem", ward="his")
+    admit(place, "dia", ward="hers")
+    admit(place, "ben", consents=False)
+    beds = {
+        "hers": ref("Patient/ann"),
+        "his": ref("Patient/ben"),
+        "by-stay": ref("Encounter/stay-ben"),
+        "by-name": {"type": "Patient", "display": "Ben"},
+        "by-url": ref("https://elsewhere.example/Patient/1"),
+        "free": ref("Organization/city"),
+    }
+    put(place, *(bed(*one) for one in beds.items()), resource("Location/inside", contained=[resource("Patient/1")]))
+    assert found(await place.get("Location")) == ["free"]
+    assert (await place.get("Location/his")).status_code == 404
+    assert found(await place.get("Encounter?_include=Encounter:location"), "include") == ["hers"]
+    assert "Location/hers" in await logged(place, "ann")

@@ -25,6 +25,13 @@ _BY_CONSENT = {
     "display": "The patient's consent decides what is shown",
 }
 """Every Bundle has this tag, so it does not reveal whether anything was left out."""
+_LIST_NOTICE = {
+    "system": "urn:p2pledger:gateway",
+    "code": "hidden-left-out",
+    "display": "This list may be incomplete. Patients and records that you may not see are left out, if there are any",
+}
+"""Every list has this tag and the header below, so they do not reveal whether anybody was left out."""
+_LIST_HEADER = {"Hidden-Patients": "left-out-if-any"}
 _MODES = {mode: json.dumps({"search": {"mode": mode}}).encode() for mode in ("match", "include", "outcome")}
 _IGNORED = "Unknown search parameters were ignored, as you asked. The self link lists those that were used."
 
@@ -48,13 +55,13 @@ def page_reply(urls: BaseUrls, page: ReleasedPage) -> HttpReply:
     links = [("self", page.own_url), *([("next", page.next_url)] if page.next_url else [])]
     head = {
         "resourceType": "Bundle",
-        "meta": {"tag": [_BY_CONSENT, *tags_of(released)]},
+        "meta": {"tag": [_BY_CONSENT, *tags_of(released), *[_LIST_NOTICE] * page.is_list]},
         "type": "history" if page.is_history else "searchset",
         **({} if released.total is None else {"total": released.total}),
         "link": [{"relation": relation, "url": url} for relation, url in links],
     }
-    text = json.dumps(head).encode()
-    return HttpReply(text[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else text, headers_of(released))
+    text, headers = json.dumps(head).encode(), headers_of(released) | (_LIST_HEADER if page.is_list else {})
+    return HttpReply(text[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else text, headers)
 
 
 def composed_reply(urls: BaseUrls, released: Released, now_ms: int) -> HttpReply:

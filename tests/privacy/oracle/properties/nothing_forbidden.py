@@ -137,9 +137,12 @@ def _ledger(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         if entry["resourceType"] in ("AuditEvent", "Consent") and not oracle.may_see_entry(caller, entry):
             yield _finding("entry beyond scope or limit", exchange)
     # An auditor is told the values of a search that named no patient.
-    asked = "" if caller.is_patient else str([x.request for one in judge.transcript.exchanges for x in one.replies])
+    asked = str([x.request for one in judge.transcript.exchanges for x in one.replies])
+    # A patient is told those of a search of her chart, which can name her own record at another hospital.
+    people = {one.id: one.person for one in state.charts}
     for record in (one for one in state.current.values() if one.chart not in (None, chart) and one.type != "Patient"):
-        if record.id in exchange.text and record.id not in asked:
+        may_be_told = record.id in asked and (not caller.is_patient or people[record.chart] == people.get(chart))
+        if record.id in exchange.text and not may_be_told:
             yield _finding("another patient's record named", exchange, record)
     if any(one.marker in exchange.text for one in state.consents if one.chart != chart):
         yield _finding("another patient's consent shown", exchange)
