@@ -38,8 +38,8 @@
   }
   void find()
 
-  async function sign(operation: Value) {
-    signed = await found!.ledger.submit(found!.persona!, operation)
+  async function sign(operations: Value[]) {
+    signed = await found!.ledger.submitAll(found!.persona!, operations)
     await find()
   }
 

@@ -9,16 +9,17 @@
   import { VERDICTS } from './calls'
   import { told } from '../words'
 
-  const { access, sign, account }: { access: Uint8Array; sign: (operation: Value) => Promise<void>; account?: string } = $props()
+  const { accesses, sign, account }: { accesses: Uint8Array[]; sign: (operations: Value[]) => Promise<void>; account?: string } = $props()
   const salt = random(32)
   let verdict = $state<Verdict>()
   let findings = $state('')
 
   /** The ledger gets a commitment to the findings, so they are stored first: on the organisation's server, or else in a file. */
   async function work() {
+    const ids = accesses.map((one) => hex(one))
     if (account) await post('findings', { account, salt: hex(salt), text: findings })
-    else saveAs(`review-${hex(access)}.json`, JSON.stringify({ access: hex(access), verdict, findings, salt: hex(salt) }, null, 1))
-    await sign(review(access, verdict!, salt, findings))
+    else saveAs(`review-${ids[0]}.json`, JSON.stringify({ access: ids[0], accesses: ids, verdict, findings, salt: hex(salt) }, null, 1))
+    await sign(accesses.map((access) => review(access, verdict!, salt, findings)))
   }
 </script>
 

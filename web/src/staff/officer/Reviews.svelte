@@ -1,9 +1,11 @@
-<!-- The emergency accesses that wait for a review. `account` is set if the organisation's own server can add details. -->
+<!-- The emergency openings that wait for a review. `account` is set if the organisation's own server can add details. -->
 <script lang="ts">
+  import { SvelteSet } from 'svelte/reactivity'
   import { hex } from '../../core/bytes'
   import { type Value } from '../../core/codec'
   import Reason from '../../parts/Reason.svelte'
   import { words } from '../../words'
+  import { openingsOf } from '../openings'
   import Case from './Case.svelte'
   import Due from './Due.svelte'
   import { type Duties } from './duties'
@@ -12,34 +14,43 @@
   import { told } from '../words'
   import { chartWords } from '../../clinical/chart-words'
 
-  const { duties, sign, account }: { duties: Duties; sign: (operation: Value) => Promise<void>; account?: string } = $props()
+  const { duties, sign, account }: { duties: Duties; sign: (operations: Value[]) => Promise<void>; account?: string } = $props()
   const PAGE = 10
   let count = $state(PAGE)
+  /** The accesses that the officer reviews one by one. */
+  const separated = new SvelteSet<string>()
+  const openings = $derived(openingsOf(duties.reviews).flatMap((all) => (all.some((one) => separated.has(hex(one.access))) ? all.map((one) => [one]) : [all])))
 </script>
 
 <ul class="cards">
-  {#each duties.reviews.slice(0, count) as one (hex(one.access))}
+  {#each openings.slice(0, count) as all (hex(all[0]!.access))}
+    {@const one = all[0]!}
+    {@const records = words.count(all.reduce((sum, { records }) => sum + records, 0))}
     <li>
       <h3>{account ? told.fields.emergency : one.reader}</h3>
       <Due ms={one.dueMs} nowMs={duties.provenMs} />
       <div class="grid">
         <div>
           {#if account}
-            <KeptReason {account} review={one} />
+            <KeptReason {account} reviews={all} />
             <Case {account} pid={hex(one.pid)} which={hex(one.access)} omitsReason />
           {:else}
-            <p>{told.reviews.access(words.count(one.records))} <code>{hex(one.pid)}</code>.</p>
+            <p>{told.reviews.access(records)} <code>{hex(one.pid)}</code>.</p>
             <Reason commitment={one.reason} />
           {/if}
+          {#if all.length > 1}
+            <p class="note info">{told.reviews.opening(all.length, records)}</p>
+            <p class="actions"><button class="quiet" onclick={() => all.forEach(({ access }) => separated.add(hex(access)))}>{told.reviews.separate}</button></p>
+          {/if}
         </div>
-        <div class="verdict"><Review access={one.access} {sign} {account} /></div>
+        <div class="verdict"><Review accesses={all.map(({ access }) => access)} {sign} {account} /></div>
       </div>
     </li>
   {:else}
     <li>{told.reviews.none}</li>
   {/each}
 </ul>
-{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{chartWords.showMore(duties.reviews.length - count)}</button></p>{/if}
+{#if openings.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{chartWords.showMore(openings.length - count)}</button></p>{/if}
 
 <style>
   .verdict :global(fieldset) { margin-top: 0; }

@@ -38,7 +38,7 @@
     hasRecorded = true
   }
 
-  const sign = async (operation: Value) => recorded(await ledger.submit(persona, operation))
+  const sign = async (operations: Value[]) => recorded(await ledger.submitAll(persona, operations))
 </script>
 
 <Title text={told.nav[screen]} />

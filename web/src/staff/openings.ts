@@ -1,0 +1,36 @@
+/**
+ * Group emergency accesses into openings, each of which gets one review. As in p2pledger/client/emergency_openings.py.
+ *
+ * An access names its records, so one opened chart takes several: for each search, each 256 records and each refresh.
+ */
+
+import { type Bytes, hex } from '../core/bytes'
+
+export interface EmergencyRead {
+  pid: Bytes
+  organisation: Bytes
+  person: Bytes
+  /** The time of the access, plus the time that the consortium allows for a review. */
+  dueMs: number
+}
+
+/** As long as a session in the staff console lasts. */
+const OPENING_MS = 8 * 3_600_000
+/** OPERATIONS_MAX of p2pledger/primitives/limits.py, so that one transaction reviews a whole opening. */
+const ACCESSES_MAX = 64
+
+/** Return the accesses of each opening: one reader's to one patient, within eight hours. The most urgent comes first. */
+export function openingsOf<T extends EmergencyRead>(accesses: readonly T[]): T[][] {
+  const [openings, latest] = [[] as T[][], new Map<string, T[]>()]
+  for (const access of accesses.toSorted((a, b) => a.dueMs - b.dueMs)) {
+    const key = [access.organisation, access.person, access.pid].map((one) => hex(one)).join()
+    const opening = latest.get(key)
+    if (opening && access.dueMs - opening[0]!.dueMs < OPENING_MS && opening.length < ACCESSES_MAX) {
+      opening.push(access)
+    } else {
+      openings.push([access])
+      latest.set(key, openings.at(-1)!)
+    }
+  }
+  return openings
+}

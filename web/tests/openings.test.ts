@@ -1,0 +1,19 @@
+import { expect, test } from 'vitest'
+import { openingsOf } from '../src/staff/openings'
+
+const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
+  organisation: Uint8Array.of(organisation!),
+  person: Uint8Array.of(person!),
+  pid: Uint8Array.of(pid!),
+  dueMs: hour * 3_600_000,
+})
+
+test("an opening has one reader's accesses to one patient within eight hours", () => {
+  const others = [access(1, [2, 1, 1]), access(2, [1, 2, 1]), access(3, [1, 1, 2])]
+  const openings = openingsOf([access(8), access(7), ...others, access(0), access(9)])
+  expect(openings.map((some) => some.map((one) => one.dueMs / 3_600_000))).toEqual([[0, 7], [1], [2], [3], [8, 9]])
+})
+
+test('an opening fits into one transaction', () => {
+  expect(openingsOf(Array.from({ length: 70 }, () => access(0))).map((one) => one.length)).toEqual([64, 6])
+})
