@@ -35,6 +35,7 @@ from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
+from p2pledger.gateway.sources.vault_links import VaultLinks
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -102,6 +103,7 @@ class VaultReader:
     sessions: VaultSessions
     timing: DecisionTiming = field(default_factory=DecisionTiming)
     _sketches: CodeSketches = field(default_factory=CodeSketches)
+    _links: VaultLinks = field(default_factory=VaultLinks)
     locator: Locator = field(default_factory=Locator)
     """Remembers newly written records, so that their writer can read them by id without searching first."""
     file_space: FileSpace = field(default_factory=FileSpace)
@@ -380,7 +382,8 @@ class VaultReader:
         """Decrypt the records under these keys. A file that was stored by itself becomes a DocumentReference."""
         found, opened = list[GrantedRecord](), await self.sessions.open(requester, [*wanted.values()])
         for (key, one), content in zip(wanted.items(), opened, strict=True):
-            if (item := _item(one, one.duplicate or patient, content)) is not None:
+            linked = await self._links.resolved(requester, one, content)
+            if (item := _item(one, one.duplicate or patient, linked)) is not None:
                 (record,) = self._grant(requester, one).for_records([item], one.duplicate or patient, [key])
                 found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
         return found

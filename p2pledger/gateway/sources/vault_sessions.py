@@ -319,10 +319,15 @@ def version_id(ref: RecordRef) -> str:
 
 
 def _with_id(record: AllowedRecord) -> AllowedRecord:
-    """Give an id to a file that was stored without one, so that it can be served as a document."""
-    if record.resource_id is not None or record.resource_type != "DocumentReference":
+    """Give an id to a record that was stored without one, so that it can be read and told from others."""
+    if record.resource_id is not None or record.resource_type == "Binary":
         return record
-    return replace(record, resource_id=f"file-{version_id(record.ref)}")
+    return replace(record, resource_id=substitute_id(record.resource_type, record.ref))
+
+
+def substitute_id(resource_type: str, ref: RecordRef) -> str:
+    """Return the id under which a record is served that was stored without one."""
+    return f"{'file' if resource_type == 'DocumentReference' else 'record'}-{version_id(ref)}"
 
 
 def _may_limit_classes(requester: Requester, part: RequestableRecords) -> bool:
