@@ -63,6 +63,9 @@ class ListSummaryPage(ListPage, frozen=True, tag=250):
     Release 0.3.0 refuses the request with E_FORMAT.
     """
 
+    may_defer: bool = False
+    """Whether these two windows may come back short, with `has_more`, if filling them would keep the others waiting."""
+
 
 class RecordOrigin(Record, frozen=True):
     """What a reader needs in order to resolve a record's references, and references to it."""

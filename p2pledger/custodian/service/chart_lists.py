@@ -12,7 +12,7 @@ from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.service.access_preview import AccessPreview
 from p2pledger.custodian.service.chart_pages import classes_in, page_of
-from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, origins_of
+from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.known_restrictions import KnownRestrictions, binding_consents
@@ -198,14 +198,29 @@ class ChartLists:
                 levels = self._effective_coverage(coverage, manifests)
                 if not isinstance(request, ListSummaryPage):
                     return page_of(allowed_parts, request.windows, request.purpose, levels)
-                has_priorities = any(name in PRIORITY_CLASSES for one in request.windows for name in one.classes)
-                allowed = [one.ref for part in allowed_parts for one in part.records] if has_priorities else []
-                priorities = self._priorities.among(manifests, allowed)
-                page = page_of(allowed_parts, request.windows, request.purpose, levels, priorities)
+                page = self._page_with_priorities(request, allowed_parts, manifests, levels)
                 listed = [one.ref for part in page.parts for one in part.records]
                 return SummaryPageReply(page.parts, page.windows, origins_of(manifests, listed))
 
             return await trio.to_thread.run_sync(cut)
+
+    def _page_with_priorities(
+        self,
+        request: ListSummaryPage,
+        parts: Sequence[AllowedPart],
+        manifests: Sequence[Manifest],
+        levels: Mapping[str, Coverage],
+    ) -> PageReply:
+        are_priorities = [not PRIORITY_CLASSES.keys().isdisjoint(one.classes) for one in request.windows]
+        allowed = [one.ref for part in parts for one in part.records] if any(are_priorities) else []
+        is_deferred = request.may_defer and not all(are_priorities) and self._priorities.is_slow(manifests, allowed)
+        priorities = self._priorities.among(manifests, of_rare_types(manifests, allowed) if is_deferred else allowed)
+        page = page_of(parts, request.windows, request.purpose, levels, priorities)
+        windows = (
+            structs.replace(one, has_more=True) if is_deferred and is_priority else one
+            for one, is_priority in zip(page.windows, are_priorities, strict=True)
+        )
+        return PageReply(page.parts, tuple(windows))
 
     async def priorities(self, pid: Bytes16) -> PrioritiesReply:
         """Return which records a patient's own browser should load first. Raises Unavailable or StoreError."""

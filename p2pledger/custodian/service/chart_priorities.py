@@ -27,6 +27,9 @@ PRIORITY_CLASSES: Mapping[str, tuple[str, ...]] = {
 }
 """The classes in which each kind is looked for. Problems and medicines are loaded whole in any case."""
 _REMEMBERED_MAX = 200_000
+_AT_ONCE_MAX = 500
+"""How many records are decrypted while a chart's allergies and medicines wait. That takes about a second."""
+_RARE_TYPES = frozenset({"Flag", "Consent", "Device", "DeviceUseStatement"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +57,13 @@ class ChartPriorities:
         latest = [results[place] for place in latest_places([facts[one].result for one in results])]
         return {ALERT: [ref for ref, one in facts.items() if one.is_alert], LATEST: latest}
 
+    def is_slow(self, manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> bool:
+        """Return whether `among` would have to decrypt many records."""
+        wanted = set(refs)
+        candidates = (one.ref(entry.index) for one in manifests for entry in filter(_is_candidate, one.entries))
+        with self._lock:
+            return sum(ref in wanted and ref not in self._known for ref in candidates) > _AT_ONCE_MAX
+
     def _facts(self, manifest: Manifest, entry: ManifestEntry) -> _Facts:
         ref = manifest.ref(entry.index)
         with self._lock:
@@ -70,6 +80,12 @@ class ChartPriorities:
         with self._lock:
             self._known[ref] = found
         return found
+
+
+def of_rare_types(manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> list[RecordRef]:
+    """Return those of these records whose type is mostly used for alerts, so that a chart has few of them."""
+    rare = {one.ref(entry.index) for one in manifests for entry in one.entries if entry.resource_type in _RARE_TYPES}
+    return [ref for ref in refs if ref in rare]
 
 
 def origins_of(manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> tuple[RecordOrigin, ...]:

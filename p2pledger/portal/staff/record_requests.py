@@ -203,7 +203,8 @@ class _RequestInProgress:
     async def summary_page(self) -> PageReply | None:
         """List the wanted records with their origins. Return None if the vault is too old for that."""
         organisation = Bytes16(self.employer.wallet().organisation)
-        request = ListSummaryPage(organisation, self.patient.did, self.form.purpose, self.form.windows)
+        is_first_load = self.form.only is None  # A refresh replaces what the browser has, so it must be whole.
+        request = ListSummaryPage(organisation, self.patient.did, self.form.purpose, self.form.windows, is_first_load)
         colleague = None if self.confirmation is None else self.confirmation.signer
         try:
             asked = request if colleague is None else ListCosigned(colleague, request)

@@ -24,9 +24,9 @@ def result(name, test, time, **more):
     return {"resourceType": "Observation", "id": name, **fields}
 
 
-async def page(service, *classes):
+async def page(service, *classes, may_defer=False):
     windows = tuple(RecordWindow((name,), (), 0, 50) for name in classes)
-    question = ListSummaryPage(PHYSICIAN.organisation, PID, "TREAT", windows)
+    question = ListSummaryPage(PHYSICIAN.organisation, PID, "TREAT", windows, may_defer)
     return await service.links.ask(service.address, question, SummaryPageReply, PHYSICIAN.signing)
 
 
@@ -68,3 +68,23 @@ async def test_a_page_says_what_the_references_of_a_bundle_mean_until_the_record
         (manifest,) = place.hospital.ward.vault.chart(PID)
         assert manifest.without([drug.ref.index]).links == manifest.links
         assert manifest.without([prescribed.ref.index]).links == {}
+
+
+async def test_the_allergies_do_not_wait_while_a_long_chart_is_decrypted(tmp_path, monkeypatch):
+    monkeypatch.setattr("p2pledger.custodian.service.chart_priorities._AT_ONCE_MAX", 2)
+    async with vault_place(tmp_path, sample=False) as place:
+        await place.take(
+            {"resourceType": "Patient", "id": "ann"},
+            {"resourceType": "AllergyIntolerance", "id": "latex", "patient": ABOUT["subject"]},
+            {"resourceType": "Flag", "id": "airway", "code": {"text": "Airway"}, **ABOUT},
+            {"resourceType": "ServiceRequest", "id": "blood", "doNotPerform": True, **ABOUT},
+            result("inr", "INR", "2020-01-01"),
+        )
+
+        async def listed(*classes):
+            reply = await page(place.custodian, *classes, may_defer=True)
+            return [(len(one.records), one.has_more) for one in reply.windows]
+
+        assert await listed("allergy", ALERT, LATEST) == [(1, False), (1, True), (0, True)]
+        assert await listed(ALERT, LATEST) == [(2, False), (1, False)]
+        assert await listed("allergy", ALERT, LATEST) == [(1, False), (2, False), (1, False)]

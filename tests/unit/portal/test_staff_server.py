@@ -20,9 +20,9 @@ from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
 from p2pledger.http.client import client
 from p2pledger.portal.registration_requests import BrowserTransaction
-from p2pledger.portal.staff.browser_signing import signed_request
+from p2pledger.portal.staff.browser_signing import BrowserSigner, signed_request
 from p2pledger.portal.staff.organisation import Employer
-from p2pledger.portal.staff.record_requests import RecordRequestForm
+from p2pledger.portal.staff.record_requests import RecordRequestForm, RecordRequests
 from p2pledger.portal.staff.routes import BODY_BYTES_MAX, StaffRoutes, staff_routes
 from p2pledger.portal.staff.sign_in import (
     RETURN_PATH,
@@ -33,9 +33,11 @@ from p2pledger.portal.staff.sign_in import (
     SignIns,
 )
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
+from p2pledger.vault.custodian_wire import PageReply, WindowContent
 from p2pledger.vault.objects import MemoryStore
+from p2pledger.vault.summary_wire import ALERT, ListPage, RecordWindow
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.unit.gateway.place import Place, place_in
@@ -212,6 +214,36 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         await refused("second factor", "a fall", time.time() - 301)
         await refused("not approved", "a fall", time.time(), consoles.new_key().account)
         await refused("no patient", "a fall", time.time())
+
+
+async def test_a_vault_of_release_0_3_0_is_asked_for_a_plain_page(tmp_path: Path, monkeypatch: Any) -> None:
+    """It refuses the newer request. The browser gets no origins, by which it knows that alerts were not looked for."""
+    content, sessions, sent = WindowContent((), False, "limited"), [], []
+
+    class OldVault:
+        async def ask(self, request: Any, kind: Any, reader: Any) -> PageReply:
+            sessions[-1].append(type(request).__name__)
+            if type(request) is not ListPage:
+                raise Rejected(Code.E_FORMAT, "unknown request")
+            return PageReply((), (content,))
+
+    @asynccontextmanager
+    async def connect(*_: Any) -> AsyncIterator[OldVault]:
+        sessions.append([])
+        yield OldVault()
+
+    async def note(_: Any, *message: Any) -> None:
+        sent.append(message)
+
+    monkeypatch.setattr(RecordRequests, "connect_to_vault", connect)
+    monkeypatch.setattr(BrowserSigner, "hello", note)
+    monkeypatch.setattr(FakeBrowser, "send", note, raising=False)
+    async with consoles_in(tmp_path) as consoles:
+        (_, device), pid = await consoles.approved("dr-weber"), consoles.place.enrol("ann").did
+        form = RecordRequestForm(device.account, pid.hex(), (RecordWindow((ALERT,), (), 0, 9),), "TREAT", None, only=())
+        await consoles.routes.requests.serve(SignedIn("dr-weber", "Weber", time.time() + 60, None), FakeBrowser(form))
+    assert [one[0] for one in sessions] == ["ListSummaryPage", "ListPage"]
+    assert sent[-1] == ("listed", (content,), None)
 
 
 async def test_the_organisation_cosigns_only_the_request_that_it_drafted(tmp_path: Path) -> None:
