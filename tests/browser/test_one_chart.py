@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Locator, expect
 
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.demo.participants import A, B, client_of
-from p2pledger.demo.staff import CLERK, PATIENT_NUMBER, PRACTITIONER, tables_of
+from p2pledger.demo.staff import CLERK, OFFICER, PATIENT_NUMBER, PRACTITIONER, tables_of
 from tests.browser import charts
 from tests.browser.hospitals import Hospitals, two_hospitals
 from tests.browser.test_chart import breaks_the_glass, finds, row, section
@@ -78,7 +78,7 @@ def looks(doctor: Visitor, text: str, name: str) -> None:
     for width in (390, 1280):
         doctor.page.set_viewport_size({"width": width, "height": 900})
         if SCREENSHOTS:
-            doctor.page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"))
+            doctor.page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"), full_page=True)
         assert doctor.page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     doctor.can_use(text)
 
@@ -106,9 +106,12 @@ def test_one_broken_glass_opens_both_hospitals_and_is_reviewed_at_each(hospitals
     patient.press("Send to my hospitals")
     looks(patient, f"Your note is at {A} and {B}.", "card")
 
+    brand = {"medicationCodeableConcept": {"text": "Eliquis"}, "dateAsserted": "2024-05-02"}
+    hospitals.upstream.put(charts.record("MedicationStatement", "brand", status="not-taken", **brand))
     doctor = hospitals.doctor(A)
     breaks_the_glass(doctor, PATIENT_NUMBER)
     sees_both(doctor)
+    expect(section(doctor, "Medicines")).to_contain_text(re.compile("under another name.*Eliquis Not taken"))
     looks(doctor, NOTE, "emergency")
     expect(doctor.page).to_have_title(re.compile("Erika Müller.*1001"))
     assert reviews(hospitals).keys() == {A, B}
@@ -128,32 +131,35 @@ def test_one_broken_glass_opens_both_hospitals_and_is_reviewed_at_each(hospitals
     expect(section(doctor, "Timeline")).to_be_visible()
 
 
-def test_an_emergency_chart_refreshes_without_a_further_review(hospitals: Hospitals) -> None:
+def test_an_emergency_chart_refreshes_whole_and_is_one_review_at_each_hospital(hospitals: Hospitals) -> None:
     """The doctor's hospital has the gateway, and he has scanned the emergency card."""
-    stage, doctor = hospitals.world.stage, hospitals.doctor(B)
-    hospitals.permit(A, reader=B, is_sensitive=False)
+    stage, doctor, earlier = hospitals.world.stage, hospitals.doctor(B), reviews(hospitals)
     breaks_the_glass(doctor, ",".join(stage.patient[name].did.hex() for name in (A, B)))
     sees_both(doctor)
-    before = reviews(hospitals)
+    opened = reviews(hospitals) - earlier
+    assert opened[A] == 1 and opened[B] <= 3, "two searches, and one access for the patient's note"
 
-    hospitals.ingest(stage.patient[A], charts.bundle([charts.allergy("Amoxicillin")]))
-    hospitals.upstream.put(charts.allergy("Iodine"))
+    secrets = [charts.observation("laboratory", f"{at}-8", f"Secret at {at}", 0, meta=SENSITIVE) for at in (1, 2)]
+    hospitals.ingest(stage.patient[A], charts.bundle([charts.allergy("Amoxicillin"), secrets[0]]))
+    for record in charts.allergy("Iodine"), secrets[1]:
+        hospitals.upstream.put(record)
     refreshes(doctor)
-    expect(row(doctor, "Amoxicillin")).to_contain_text(A)
-    expect(row(doctor, "Iodine")).to_contain_text(B)
-    doctor.sees(f"The records from {B} were refreshed only as far as your ordinary permission reaches")
-
-    hospitals.ingest(
-        stage.patient[A], charts.bundle([charts.observation("laboratory", "1-8", "Secret", 0, meta=SENSITIVE)])
-    )
-    refreshes(doctor)
-    looks(doctor, f"{A} has new records that only emergency access opens: Results.", "behind")
-    doctor.misses("Secret")
-    assert reviews(hospitals) == before
-    doctor.press("Open with emergency access")
-    expect(row(doctor, "Secret")).to_contain_text(A)
+    for text, hospital in {"Amoxicillin": A, "Secret at 1": A, "Iodine": B, "Secret at 2": B}.items():
+        expect(row(doctor, text)).to_contain_text(hospital)
+    sees_both(doctor)
     doctor.misses("Open with emergency access")
-    assert reviews(hospitals)[A] == before[A] + 1
+
+    officer = hospitals.visit(hospitals.consoles[B].replace(PRACTITIONER, OFFICER))
+    whole = f"first of {opened[B] + 2} accesses"
+    officer.renews_until(whole)
+    opening = officer.page.get_by_role("listitem").filter(has_text=whole).filter(has_text=f"Physician, {B}")
+    expect(opening.get_by_text("arrhythmia")).to_have_count(1)
+    looks(officer, whole, "review")
+    opening.get_by_label("Justified", exact=True).check()
+    opening.get_by_label("Findings").fill("The ward confirms it.")
+    opening.get_by_role("button", name="sign").click()
+    officer.sees("Your decision is on the ledger")
+    assert reviews(hospitals)[B] == earlier[B]
 
 
 def test_the_consulting_room_shows_one_summary_once_the_patient_agrees(hospitals: Hospitals) -> None:

@@ -4,6 +4,7 @@ A case has the `records` of one hospital, perhaps those of another (`elsewhere`)
 
     current, overdue, negations    exactly these are current, are past their end, or deny an allergy
     medicines                      the rows of the list of medicines, each with its leading record first
+    unmatched                      the stops that are shown although they are on no row
     latest, replaced               the values that count for each test, and the reports that they replace
     alerts                         the kind of each alert
     says, saysNot                  texts that a record's row has, in this order, or must not have
@@ -22,7 +23,14 @@ from p2pledger.fhir.clinical.results import latest_places, result_facts
 from p2pledger.fhir.clinical.status import is_current
 from p2pledger.fhir.dates import instants
 from p2pledger.gateway.api.responses.ips_rows import cells_of
-from p2pledger.gateway.operations.summary_sections import OVERDUE, REPLACED, SECTIONS, SummaryChart, SummaryRecord
+from p2pledger.gateway.operations.summary_sections import (
+    OVERDUE,
+    REPLACED,
+    SECTIONS,
+    UNMATCHED_STOP,
+    SummaryChart,
+    SummaryRecord,
+)
 from tests.clinical.export_codes import FILE, exported
 
 TABLE = json.loads(Path(__file__).with_name("cases.json").read_text("utf-8"))
@@ -47,7 +55,8 @@ def findings(chart):
     listed, replaced = {row.record for row in rows}, {row.record for row in rows if REPLACED in row.remarks}
     orders = chart.of_types("MedicationRequest", "MedicationStatement")
     drugs = reconcile([MedicineRecord(x.resource, x.hospital, chart.product_of(x.resource)) for x in orders], NOW_MS)
-    assert ids(one for row in drugs for one in row) == ids(listed.intersection(orders))
+    unmatched = {row.record for row in rows if UNMATCHED_STOP in row.remarks}
+    assert ids(one for row in drugs for one in row) == ids(listed.intersection(orders) - unmatched)
     results = chart.of_types("Observation")
     latest = {results[place] for place in latest_places([result_facts(one.resource) for one in results])}
     return {
@@ -55,10 +64,11 @@ def findings(chart):
         "overdue": ids(row.record for row in rows if OVERDUE in row.remarks),
         "negations": ids(one for one in chart.of_types("AllergyIntolerance") if is_negation(one.resource)),
         "medicines": sorted([lead.resource["id"], *ids(others)] for lead, *others in drugs),
+        "unmatched": ids(unmatched),
         "latest": ids((listed & latest) - replaced),
         "replaced": ids(replaced),
         "alerts": {one.resource["id"]: kind for one in listed if (kind := alert_kind(one.resource))},
-    }, {row.record.resource["id"]: cells_of(row)[0] for row in rows}
+    }, {row.record.resource["id"]: " | ".join(cells_of(row)[:2]) for row in rows}
 
 
 @pytest.mark.parametrize("case", TABLE["cases"], ids=lambda case: case["name"])

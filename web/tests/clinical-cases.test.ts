@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { expect, test, vi } from 'vitest'
 import { alertsOf } from '../src/clinical/alerts'
 import type { Entry } from '../src/clinical/entries'
-import { medicinesOf } from '../src/clinical/medicines'
+import { medicinesOf, unmatchedStops } from '../src/clinical/medicines'
 import { latestOf, seriesOf } from '../src/clinical/series'
 import { entriesFrom, recordOf, rowOf } from './entries'
 
@@ -33,6 +33,7 @@ function findingsIn(entries: Entry[]): Record<string, unknown> {
     overdue: idsOf(entries.filter((one) => /Should have ended|ran out/.test(rowOf(one)))),
     negations: idsOf(entries.filter((one) => one.isNegation)),
     medicines: rows.map(({ lead, others }) => [idOf(lead), ...idsOf(others)]).sort(),
+    unmatched: idsOf(unmatchedStops(entries.filter((one) => one.drug))),
     latest: idsOf(latest.flatMap((one) => one.values)),
     replaced: idsOf(latest.flatMap((one) => one.replaced)),
     alerts: Object.fromEntries(alertsOf(entries).current.map((one) => [idOf(one), one.alert])),

@@ -4,7 +4,8 @@ import { expect, test, vi } from 'vitest'
 import { alertsOf } from '../src/clinical/alerts'
 import { Chart } from '../src/clinical/chart.svelte'
 import { completenessOf } from '../src/clinical/completeness'
-import { type Get, GatewaySource, withFewSearches } from '../src/clinical/gateway'
+import { type Get, GatewaySource } from '../src/clinical/gateway'
+import { withFewSearches } from '../src/clinical/gateway-opening'
 import { criticalOf, seriesOf } from '../src/clinical/series'
 
 vi.hoisted(() => vi.stubGlobal('navigator', { languages: ['en-GB'] }))
@@ -63,14 +64,24 @@ test.each(['staff', 'emergency', 'patient'] as const)(
     expect(alertsOf(chart.entries).warnings).toEqual(['dnr', 'Blood (Do not give or perform)', 'Airway'])
     expect(completenessOf(chart, 'alerts').emptiness).toBe('noneRecorded')
     expect(completenessOf(chart, 'results')).toMatchObject({ hasMore: true, mayLackTests: false })
-    expect(asked.filter((one) => one.startsWith('Observation'))).toHaveLength(3)
+    expect(asked.filter((one) => one.startsWith('Observation'))).toHaveLength(reader === 'emergency' ? 2 : 3)
   },
 )
 
-test('a short chart opens in an emergency with six searches', async () => {
-  const { get, asked } = serverOf([INR])
-  await chartOf(get, 'emergency')
-  expect(asked).toHaveLength(6)
+test.each([
+  ['any search', /^$/, 2],
+  ['no filters for single types', /_typeFilter/, 5],
+  ['no sorting', /_sort/, 3],
+])('a short chart opens in an emergency at a gateway with %s, and refreshes whole', async (_, refused, accesses) => {
+  const results = [INR]
+  const { get, asked } = serverOf(results, refused)
+  const chart = await chartOf(get, 'emergency')
+  expect(asked.filter((one) => !refused.test(one))).toHaveLength(accesses)
+  results.unshift(result('Potassium', 0, { interpretation: [coded('HH')] }))
+  await chart.refresh('asked')
+  expect(criticalIn(chart).map((one) => one.title)).toEqual(['Potassium', 'INR'])
+  expect([alertsOf(chart.entries).warnings.length, chart.incomplete]).toEqual([3, []])
+  expect(completenessOf(chart, 'vitals')).toMatchObject({ hasMore: false, emptiness: 'noneRecorded' })
 })
 
 test('a server that cannot leave tests out is read further back, and its results are not called complete', async () => {

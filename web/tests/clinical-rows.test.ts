@@ -4,10 +4,11 @@ import type { Dosage } from 'fhir/r4'
 import { describe, expect, test, vi } from 'vitest'
 import { alertsOf } from '../src/clinical/alerts'
 import { allergiesOf } from '../src/clinical/allergies'
+import { withContained } from '../src/clinical/contained'
 import { dosagesText } from '../src/clinical/dosage'
 import { dateText, momentText, quantityText } from '../src/clinical/fhir'
 import { type SafeNode, safeTree } from '../src/clinical/html'
-import { medicinesOf } from '../src/clinical/medicines'
+import { medicinesOf, unlistedDoses } from '../src/clinical/medicines'
 import { criticalOf, linesOf, seriesOf, trendOf } from '../src/clinical/series'
 import { described, entriesFrom, recordOf, rowOf } from './entries'
 
@@ -246,4 +247,58 @@ describe('a letter', () => {
   ])('keeps what is struck out or hidden apart, or warns: %s', (html, text) => {
     expect(safeTree(html, '').map(written).join('')).toBe(text)
   })
+})
+
+const CRITICAL = { valueInteger: 7, interpretation: [coded('HH')] }
+const alarmsOf = (...resources: object[]) =>
+  seriesOf(described(...resources).flatMap(withContained))
+    .flatMap(criticalOf)
+    .map((one) => one.measurement.value)
+
+test('a result that a report contains counts like any other, unless the report is withdrawn', () => {
+  const contained = [{ resourceType: 'Observation', id: 'k', status: 'final', code: coded('K'), ...CRITICAL }]
+  const report = { resourceType: 'DiagnosticReport', status: 'final', effectiveDateTime: '2026-03-10', contained }
+  expect(alarmsOf(result('K', { valueInteger: 4 }), report)).toEqual(['7'])
+  expect(alarmsOf(result('K', { valueInteger: 4 }), { ...report, effectiveDateTime: '2026-03-01' })).toEqual([])
+  expect(alarmsOf({ ...report, status: 'entered-in-error' })).toEqual([])
+})
+
+test.each([
+  ['2026-03-09', '2026-03-09T06:00:00Z', ['7']],
+  ['2026-03', '2026-03-02', ['7']],
+  [undefined, '2026-03-09', ['7']],
+  ['2026-03-09T06:00:00Z', '2062-03-08', ['7']],
+  ['2026-03-08', '2026-03-09', []],
+  ['2026-03-09T05:00:00Z', '2026-03-09T06:00:00Z', []],
+])('a critical value that may be the latest is an alarm: %s and %s', (critical, normal, alarms) => {
+  const at = (effectiveDateTime: string | undefined, more: object) => result('K', { effectiveDateTime, ...more })
+  expect(alarmsOf(at(critical, CRITICAL), at(normal, { valueInteger: 4 }))).toEqual(alarms)
+})
+
+test('a flag that is critical only in words is an alarm', () => {
+  expect(alarmsOf(result('K', { valueInteger: 7, interpretation: [{ text: 'Panic high' }] }))).toEqual(['7'])
+})
+
+test('a stop of another form of the drug is named in the label', () => {
+  const drug = (text: string, more = {}) => order({ medicationCodeableConcept: { text }, ...more })
+  const cream = drug('Hydrocortisone cream', { status: 'stopped', authoredOn: '2026-03-01' })
+  const [row] = medicinesOf(described(drug('Hydrocortisone 10 mg tablet'), cream)).rows
+  expect(row!.badges.map((one) => one.text)).toEqual(['Another record says: Stopped (Hydrocortisone cream)'])
+})
+
+test('a drug that was only dispensed or given is named beside the list', () => {
+  const given = (text: string, effectiveDateTime: string, status = 'completed') => ({
+    resourceType: 'MedicationAdministration',
+    medicationCodeableConcept: { text },
+    effectiveDateTime,
+    status,
+  })
+  const doses = described(
+    ...['Enoxaparin', 'Enoxaparin 40 mg', 'Ramipril'].map((one) => given(one, '2026-03-09')),
+    given('Insulin', '2026-03-09', 'not-done'),
+    given('Morphine', '2025-01-01'),
+    given('Baclofen', '2025-01-01', 'in-progress'),
+  )
+  const orders = described(order({ medicationCodeableConcept: { text: 'Ramipril 5 mg' } }))
+  expect(unlistedDoses(orders, doses).map((one) => one.title)).toEqual(['Enoxaparin', 'Baclofen'])
 })

@@ -3,7 +3,7 @@ import { openingsOf } from '../src/staff/openings'
 
 const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
   organisation: Uint8Array.of(organisation!),
-  person: Uint8Array.of(person!),
+  reader: `Dr ${person}`,
   pid: Uint8Array.of(pid!),
   dueMs: hour * 3_600_000,
 })

@@ -66,16 +66,25 @@ describe('refreshing', () => {
   test('records that wait for an emergency access leave the section incomplete, and lose nothing', async () => {
     const city = new Hospital('City', allergy('Latex'))
     const chart = await opened(city)
-    city.page = { records: [allergy('Iodine')], unopened: 'some' }
-    await chart.refresh('asked')
+    city.page = { records: [allergy('Iodine')], hasUnopened: true }
+    city.isWatched = true
+    await chart.refresh('watch')
     expect(rows(chart)).toEqual(['Iodine at City', 'Latex at City'])
     expect([chart.status('allergies').failed, chart.loadedMs]).toEqual([['City'], 1000])
 
     const renew = vi.spyOn(city, 'renew')
     city.page = { records: [allergy('Abacavir')] }
-    await Promise.all([chart.refresh('emergency'), chart.refresh('emergency')])
-    expect([renew.mock.calls.length, chart.incomplete, chart.loadedMs]).toEqual([1, [], 2000])
+    await Promise.all([chart.refresh('asked'), chart.refresh('asked')])
+    expect(renew.mock.calls).toEqual([[expect.anything(), true]])
+    expect([chart.incomplete, chart.loadedMs]).toEqual([[], 2000])
   })
+})
+
+test('a hospital whose newest entries are not loaded is told apart from one that has older ones', async () => {
+  const [city, lake] = [new Hospital('City'), new Hospital('Lake')]
+  city.page = { records: [allergy('Latex')], hasMore: true }
+  lake.page = { hasMore: true }
+  expect((await opened(city, lake)).status('allergies').unloaded).toEqual(['Lake'])
 })
 
 test('records that our gateway merges name their own hospital, once, and so does its failure', async () => {

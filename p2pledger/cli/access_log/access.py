@@ -200,8 +200,9 @@ def _show_answer(connection: Connection, receipt: "Receipt") -> None:
     "--verdict", required=True, type=click.Choice(VERDICTS), help="Whether the emergency access was justified."
 )
 @click.option("--note", required=True, help="Your written findings. Only a commitment to the text goes on the chain.")
+@click.option("--opening", is_flag=True, help="Also review the waiting accesses that belong to the same opening.")
 @with_connection
-def review(connection: Connection, access_id: bytes, verdict: Any, note: str) -> None:
+def review(connection: Connection, access_id: bytes, verdict: Any, note: str, opening: bool) -> None:
     """Record your review of the emergency access with id ACCESS.
 
     The reader's organisation, the custodian, or an auditor of either may review it. The command prints a salt. Keep it
@@ -210,15 +211,18 @@ def review(connection: Connection, access_id: bytes, verdict: Any, note: str) ->
     import secrets
 
     from p2pledger.cli.governance.tx import show_receipt
+    from p2pledger.client.emergency_openings import openings_of
     from p2pledger.health.access.break_glass import BtgReview
     from p2pledger.health.records.commitments import SALT_BYTES, commit
     from p2pledger.primitives.ids import Bytes16, Bytes32
 
     salt = secrets.token_bytes(SALT_BYTES)
-    operation = BtgReview(Bytes16(access_id), verdict, Bytes32(commit(salt, "text/plain", note.encode())))
+    findings = Bytes32(commit(salt, "text/plain", note.encode()))
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        return await ledger.submit(operation)
+        waiting = ([one.access_id for one in some] for some in openings_of(await ledger.reviews() if opening else ()))
+        ids = next((some for some in waiting if access_id in some), [Bytes16(access_id)])
+        return await ledger.submit(*(BtgReview(one, verdict, findings) for one in ids))
 
     show_receipt(connection, connection.ask(connection.signer(), work).executed)
     say(f"the note's salt is {salt.hex()}. Keep it with the note: you need both to prove what you wrote")
@@ -230,19 +234,23 @@ def review(connection: Connection, access_id: bytes, verdict: Any, note: str) ->
 def unreviewed(connection: Connection, overdue: bool) -> None:
     """List the emergency accesses that still need a review, most urgent first.
 
+    One reader's accesses to one patient within eight hours are one opening, which is named after the first of them.
     Only members can ask for this list. It comes from one node, without a proof.
     """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.client.emergency_openings import openings_of
 
     async def work(ledger: "LedgerClient") -> "list[EmergencyAccess]":
         return await ledger.reviews()
 
     cards, now = connection.members(), now_ms()
     found = connection.ask(connection.signer(), work)
+    first = {one.access_id: some[0].access_id for some in openings_of(found) for one in some}
     rows = [
         {
             "access": used.access_id,
+            "opening": first[used.access_id],
             "pid": used.pid,
             "organisation": words.organisation(used.organisation, cards),
             "due": moment(used.due_ms),
@@ -251,4 +259,4 @@ def unreviewed(connection: Connection, overdue: bool) -> None:
         for used in found
         if now >= used.due_ms or not overdue
     ]
-    connection.session.show_all(rows, ["access", "pid", "organisation", "due", "overdue"])
+    connection.session.show_all(rows, ["access", "pid", "organisation", "due", "overdue", "opening"])

@@ -59,6 +59,8 @@ def _names_directive(resource: Resource, path: str) -> bool:
 
 
 def _is_about_pregnancy(observation: Resource) -> bool:
+    if matches("pregnancyStatusText", concept_text(observation, "code")):
+        return True
     tables = ("pregnancyStatusLoinc", "pregnancyTestLoinc", "deliveryDateLoinc")
     return any(has_code(observation, "code", table, LOINC) for table in tables) or any(
         has_code(observation, path, "pregnantSnomed", SNOMED) for path in ("code", "valueCodeableConcept")
@@ -69,6 +71,12 @@ def _condition_kind(condition: Resource) -> AlertKind | None:
     def is_coded(table: str) -> bool:
         return has_code(condition, "code", f"{table}Snomed", SNOMED) or has_icd_code(condition, "code", f"{table}Icd")
 
-    if is_coded("pregnant") or matches("pregnantText", concept_text(condition, "code")):
+    def is_named(pattern: str) -> bool:
+        return matches(pattern, name) and not matches("deniedText", name)
+
+    name = concept_text(condition, "code")
+    if is_coded("pregnant") or (is_named("pregnantText") and not matches("pastText", name)):
         return "pregnancy"
-    return "implant" if is_coded("implant") else "flag" if is_coded("warning") else None
+    if is_coded("implant") or is_named("implantText"):
+        return "implant"
+    return "flag" if is_coded("warning") or is_named("warningText") else None

@@ -37,7 +37,7 @@ _WORDS = {
     "warningSnomed": "718447001 405501007",  # Difficult intubation, and malignant hyperthermia.
     # Codes that name no particular drug.
     "anyDrug": "410942007 763158003 373873005 261665006 UNK OTH NI unknown",
-    # Words that do not tell one drug from another. A salt does if it is the first word, as in "potassium chloride".
+    # Words that do not tell one drug from another. A salt does if it is the drug, as in "potassium citrate".
     "salts": """acetate besilate besylate bromide calcium citrate dihydrate etexilate fumarate hcl hydrobromide
         hydrochloride magnesium maleate mesilate mesylate monohydrate natrium phosphate potassium sodium succinate
         sulfate sulphate tartrate trihydrate""",
@@ -53,13 +53,23 @@ CODES: Mapping[str, frozenset[str]] = {name: frozenset(words.split()) for name, 
 PATTERNS: Mapping[str, str] = {
     # The beginnings of ICD-10 codes.
     "directiveIcd": r"^Z66",
-    "pregnantIcd": r"^(Z32\.?1|Z32\.?01|Z33\.?1|Z33!?$|Z34|Z35|Z3A|O09)",
+    "pregnantIcd": r"^(Z32\.?1|Z32\.?01|Z33\.?1|Z33!?$|Z34|Z35|Z3A|O00|O09|O[1-3][0-9]|O4[0-8])",
     "implantIcd": r"^Z95\.?[0-58]",
-    "warningIcd": r"^T88\.?[34]",
+    "warningIcd": r"^(T88\.?[346]|T78\.?[02]|T80\.?5|Z88|Z91\.?0)",  # Also anaphylaxis and allergies.
     # Names, for records without a known code.
     "directiveText": r"\b(dnr|dnar|dnacpr|do not (attempt )?resuscitat|not for (cpr|resuscitation)|code status"
     r"|advance directive|living will|patientenverfügung|directives anticipées)",
-    "pregnantText": r"^(pregnant|pregnancy|schwanger(schaft)?|enceinte|grossesse|gravidanza|embarazo|embarazada)$",
+    "pregnantText": r"(^|\s|zwillings|risiko)(pregnant|pregnancy|schwanger(schaft)?|enceinte|grossesse|gravidanza"
+    r"|embarazo|embarazada)($|[\s,(])",
+    "implantText": r"pace-?maker|schrittmacher|marcapasos|stimulateur cardiaque|d[eé]s?fibrill?a[td]|stimulator"
+    r"|(mechanical|prosthetic) (\w+ )?valve",
+    "warningText": r"difficult (airway|intubation)|schwierige[r ]+(atemweg|intubation)|intubation difficile"
+    r"|malign\w* hyperthermi|hyperthermie maligne|allerg(y|ies?|ia)\b|alergia|allergic to|anaphyla|anafila",
+    "deniedText": r"\b(no|not|non|kein\w*|nicht|pas|aucune?|nessuna?|sin|ruled out|excluded)\b",
+    "pastText": r"\b(history|previous|prior|past|after|post|test|planning|prevention|termination|loss|nach|pregressa)\b"
+    r"|ant[eé]c[eé]dent|z\. ?n\.",
+    "pregnancyStatusText": r"^pregnancy status$",
+    "criticalText": r"^(critical|panic|kritisch|critique|cr[ií]tic[oa])",
     "notPregnantText": r"^((not?|non|nicht|pas|unknown)\b|negativ)",
     "positiveText": r"^(positi|detected)",
     "noAllergyText": r"^(nka|no known allerg(y|ies)|keine (bekannten )?allergien( bekannt)?|aucune allergie connue"

@@ -31,7 +31,9 @@ def drug_identity(order: Resource, medication: Resource | None) -> DrugIdentity:
     codings = [one for concept in concepts for one in objects(concept, "coding") if _names_a_drug(one)]
     names = [*(text(one, "text") for one in concepts), *(text(one, "display") for one in codings)]
     names += texts(order, "medicationReference.display")
-    active = (one for one in objects(medication, "ingredient") if one.get("isActive") is not False)
+    active = [one for one in objects(medication, "ingredient") if one.get("isActive") is not False]
+    if len(active) == 1:
+        codings += filter(_names_a_drug, objects(active[0], "itemCodeableConcept.coding"))
     paths = ("itemCodeableConcept.text", "itemCodeableConcept.coding.display", "itemReference.display")
     names.append(" / ".join(text(one, *paths) for one in active))
     codes = (f"{one['system']}|{one['code']}" for one in codings if text(one, "system") and text(one, "code"))
@@ -58,6 +60,11 @@ def _substance_words(part: str) -> list[str]:
         if word[0].isdigit():
             if found:
                 break
-        elif not (word in CODES["formWords"] or (found and word in CODES["salts"]) or re.match(r"a?nda\d", word)):
-            found.append(re.sub(r"(?<=\w{4})[aeo]$", "", word))
-    return found
+        elif not (word in CODES["formWords"] or _is_mere_salt(word, found) or re.match(r"a?nda\d", word)):
+            found.append(word)
+    return [re.sub(r"(?<=\w{4})[aeo]$", "", word) for word in found]
+
+
+def _is_mere_salt(word: str, before: list[str]) -> bool:
+    """Return whether a word only names a drug's salt. In "potassium citrate", the salt is the drug."""
+    return word in CODES["salts"] and not CODES["salts"].issuperset(before)

@@ -12,6 +12,8 @@ from p2pledger.fhir.spans import Resource
 from p2pledger.primitives.errors import InvalidInput
 
 _SYSTEM_NAMES = {"snomed": "SNOMED CT", "loinc": "LOINC", "rxnorm": "RxNorm", "atc": "ATC", "icd-10": "ICD-10"}
+_OBJECT = (dict, Mapping)
+"""The check for a dict is much faster."""
 
 
 def values(element: object, *paths: str) -> list[Any]:
@@ -20,15 +22,17 @@ def values(element: object, *paths: str) -> list[Any]:
     for path in paths:
         level = [element]
         for name in path.split("."):
-            inner = [one.get(name) for one in level if isinstance(one, Mapping)]
+            inner = [one.get(name) for one in level if isinstance(one, _OBJECT)]
             level = [each for one in inner for each in (one if isinstance(one, list) else [one]) if each is not None]
+            if not level:
+                break
         found += level
     return found
 
 
 def objects(element: object, *paths: str) -> list[Resource]:
     """Return the JSON objects at these paths."""
-    return [one for one in values(element, *paths) if isinstance(one, Mapping)]
+    return [one for one in values(element, *paths) if isinstance(one, _OBJECT)]
 
 
 def texts(element: object, *paths: str) -> list[str]:

@@ -14,6 +14,7 @@ from p2pledger.fhir.spans import Resource
 
 _STATED = ("authoredOn", "dateAsserted", "effectiveDateTime", "effectivePeriod.start")
 _ENDS = ("effectivePeriod.end", "dosageInstruction.timing.repeat.boundsPeriod.end")
+_RECENT_MS = 90 * DAY_MS
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -36,6 +37,24 @@ def reconcile(records: Sequence[MedicineRecord], now_ms: int) -> list[list[Medic
         row = [*current, *(stop for stop in stops if any(_may_be_newer(stop, one, now_ms) for one in current))]
         rows += [row] if row else []
     return rows
+
+
+def unmatched_stops(records: Sequence[MedicineRecord], now_ms: int) -> list[MedicineRecord]:
+    """Return the newest stop of each drug that has no row, if it could be about a listed drug under another name."""
+    current = [one for one in records if is_current(one.resource, now_ms)]
+    found = list[MedicineRecord]()
+    for group in (some for some in _by_drug(records) if {*some}.isdisjoint(current)):
+        stops = [one for one in group if any(_may_concern(one, other, now_ms) for other in current)]
+        found += sorted(stops, key=lambda one: _last_ms(one, _STATED, now_ms)[0])[-1:]
+    return found
+
+
+def _may_concern(stop: MedicineRecord, current: MedicineRecord, now_ms: int) -> bool:
+    """A hospital's old prescriptions are left out, because many systems mark every finished one as stopped."""
+    is_own_order = stop.hospital == current.hospital and stop.resource["resourceType"] == "MedicationRequest"
+    is_old = _last_ms(stop, (*_STATED, *_ENDS), now_ms)[1] < now_ms - _RECENT_MS
+    is_halted = text(stop.resource, "status") in CODES["halted"]
+    return is_halted and not (is_own_order and is_old) and _may_be_newer(stop, current, now_ms)
 
 
 def _by_drug(records: Sequence[MedicineRecord]) -> list[list[MedicineRecord]]:

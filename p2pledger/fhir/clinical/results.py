@@ -15,6 +15,7 @@ from p2pledger.fhir.spans import Resource
 
 _FOCUS_CODE = "http://hl7.org/fhir/StructureDefinition/observation-focusCode"
 _NOT_A_PATIENT = re.compile(r"(?:^|/)(Group|Device|Location|RelatedPerson|Practitioner)(?:/|$)")
+_OWN_CARE = re.compile(r"(?:^|/)(AllergyIntolerance|Condition|Encounter|Medication[A-Za-z]*|Procedure)(?:/|$)")
 _DATES = ("effectiveDateTime", "effectiveInstant", "effectivePeriod.start", "effectivePeriod.end", "issued")
 _NUMBERS = ("valueQuantity.value", "valueInteger", "valueString", "valueRange.low.value", "valueRange.high.value")
 
@@ -67,6 +68,14 @@ def other_subject(resource: Resource) -> str:
     names = [text(one, "display", "reference", "type", "identifier.value") or "?" for one in others]
     coded = (one for one in objects(resource, "extension") if one.get("url") == _FOCUS_CODE)
     return ", ".join([*names, *(concept_text(one, "valueCodeableConcept") or "?" for one in coded)])
+
+
+def is_about_another(resource: Resource) -> bool:
+    """Return whether `other_subject` names more than a part of the patient's own care, such as her tumour."""
+    others = [
+        one for one in objects(resource, "focus") if not any(map(_OWN_CARE.search, texts(one, "reference", "type")))
+    ]
+    return bool(other_subject({**resource, "focus": others}))
 
 
 def _is_patient(reference: str, patient: str | None) -> bool:

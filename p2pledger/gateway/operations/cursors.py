@@ -53,7 +53,8 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
         """The parameters that were applied, for the `self` link."""
         used = (*self.parameters, *self.joins, *self.includes, *self.subset)
         if self.path[-1] == "$everything" and self.patient is not None:
-            return (*(("_since", value.removeprefix("ge")) for _, value in self.parameters), *self.subset)
+            since = (("_since", value.removeprefix("ge")) for name, value in self.parameters if name == "_lastUpdated")
+            return (*since, *(one for one in self.parameters if one[0] != "_lastUpdated"), *self.subset)
         if self.patient is None:
             return used
         return (("_id" if self.path == ("Patient",) else "patient", self.patient), *used)

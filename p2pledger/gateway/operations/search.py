@@ -32,7 +32,9 @@ from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
 from p2pledger.gateway.sources.ledger import search_ledger
+from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
@@ -109,7 +111,9 @@ class SearchPages:
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's whole chart, as far as the reader may see it."""
-        _require_only(given, ("_type", "_since", "start", "end", *_ABOUT_THE_PAGE))
+        _require_only(given, ("_type", TYPE_FILTER, "_since", "start", "end", *_ABOUT_THE_PAGE))
+        if (filters := type_filters_in(given)) and upstream_source(self.records) is not self.records:
+            raise RequestError(NOT_FILTERABLE)
         care_dates = [search_range(value) for name, value in given if name in ("start", "end") and value]
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]
         named = {one for name, value in given if name == "_type" for one in value.split(",")}
@@ -123,7 +127,7 @@ class SearchPages:
         if not types:
             raise RequestError(NO_SCOPE)
         since = tuple(("_lastUpdated", f"ge{value.replace(' ', '+')}") for value in _since(given))
-        first = self._first(("Patient", patient, "$everything"), types, patient, since, count_in(given))
+        first = self._first(("Patient", patient, "$everything"), types, patient, since + filters, count_in(given))
         shared += tuple(one for one in EQUIPMENT if directory and one in types)
         first = replace(first, subset=subset_in(given), directory=shared, start=offset_in(given))
         return await self._page(replace(first, warnings=(_ALL_DATES,) if care_dates else ()))

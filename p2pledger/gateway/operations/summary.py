@@ -175,7 +175,12 @@ class SummaryRecords:
         for kind in ("Device", "Medication"):
             with _in_spare_time(), suppress(RequestError):
                 await included.add_by_id(records, [one for one in targets if one[0] == kind], self.patient)
-        return included.found
+        found = dict(included.found)
+        for one in records:  # Two vaults can use one id for different drugs.
+            name = "/".join(product_target(one.item.resource, self.base) or ())
+            if name in found and len({_hospital_of(one), _hospital_of(found[name])} - {""}) > 1:
+                del found[name]
+        return found
 
 
 def _hospital_of(record: GrantedRecord) -> str:

@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 
 from p2pledger.fhir.clinical.alerts import alert_kind
 from p2pledger.fhir.clinical.elements import objects, text, texts
-from p2pledger.fhir.clinical.medicines import MedicineRecord, reconcile
+from p2pledger.fhir.clinical.medicines import MedicineRecord, reconcile, unmatched_stops
 from p2pledger.fhir.clinical.results import latest_places, replaced_places, result_facts
 from p2pledger.fhir.clinical.status import is_current, is_invalid, is_overdue
 from p2pledger.fhir.spans import Resource
@@ -18,12 +18,14 @@ from p2pledger.gateway.search.references import target_of
 
 Search: TypeAlias = Literal["essential", "orders", "directives", "procedures", "results"]
 """The searches that `summary.py` makes."""
+_PRODUCTS = ("Medication", "Device")
 NEWEST_MAX = 50
 """How many procedures are listed, and how many results and vital signs besides the latest of each test."""
 REPLACED = "replaced by a later report"
 OVERDUE = "the course or the supply should have ended"
 DISAGREEMENT = "RECORDS DISAGREE: another one stops or pauses this drug"
 STOP = "listed because another record has this drug as current"
+UNMATCHED_STOP = "listed because a current drug may be this one under another name"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -67,7 +69,8 @@ class SummaryChart:
         """Return the medication or device that a record refers to, if it is in the record or on its own server."""
         address = _product_reference(resource)
         if address.startswith("#"):
-            return next((one for one in objects(resource, "contained") if one.get("id") == address[1:]), None)
+            products = (one for one in objects(resource, "contained") if text(one, "resourceType") in _PRODUCTS)
+            return next((one for one in products if one.get("id") == address[1:]), None)
         target = product_target(resource, self.base)
         return None if target is None else self.products.get("/".join(target))
 
@@ -136,6 +139,8 @@ def _medicines(chart: SummaryChart, records: Sequence[SummaryRecord]) -> Iterabl
                 STOP: not is_current(one.resource, chart.now_ms),
             }
             yield SummaryRow(by_medicine[one], one.medication, tuple(filter(remarks.get, remarks)))
+    for one in unmatched_stops([*by_medicine], chart.now_ms):
+        yield SummaryRow(by_medicine[one], one.medication, (UNMATCHED_STOP,))
 
 
 def _is_withheld(order: Resource) -> bool:

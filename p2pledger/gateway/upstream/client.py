@@ -28,6 +28,7 @@ from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import name_of, with_references_moved
+from p2pledger.gateway.search.type_filters import for_type
 from p2pledger.gateway.upstream.notices import (
     WITHHELD,
     Notice,
@@ -418,7 +419,8 @@ class Upstream:
         In a search of several types, a type that the server refuses to search yields a warning instead of an error.
         """
         if len(resource_types) == 1:
-            return await self.find(resource_types, [patient_filter(resource_types[0], patient), *parameters])
+            (name,) = resource_types
+            return await self.find(resource_types, [patient_filter(name, patient), *for_type(name, parameters)])
         found, failures = dict[str, UpstreamResult](), list[RequestError]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
         with suppress(RequestError):  # Without a CapabilityStatement, try every type.
@@ -428,7 +430,7 @@ class Upstream:
         async def of_type(name: str) -> None:
             async with limit:
                 try:
-                    found[name] = await self.find((name,), [patient_filter(name, patient), *parameters])
+                    found[name] = await self.find((name,), [patient_filter(name, patient), *for_type(name, parameters)])
                 except RequestError as failure:
                     if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))

@@ -253,7 +253,8 @@ def test_broken_glass_is_signed_by_two_listed_and_reviewed(town, patient, doctor
     assert json.loads(run("access", "reviews", "--overdue", *custodian, "--output", "json").stdout) == []
     verdict = ("access", "review", row["access"], "--verdict", "justified", "--note", "was alone")
     assert "E_ROLE" in said(run(*verdict, *town.as_organisation(NAMES[1]), expect=4)), "it was the second signature"
-    done = run(*verdict, *custodian)
+    assert row["opening"] == row["access"]
+    done = run(*verdict, "--opening", *custodian)
     assert "BreakGlassReviewed" in done.stdout and "salt" in done.stderr
     assert json.loads(run("access", "reviews", *custodian, "--output", "json").stdout) == []
 

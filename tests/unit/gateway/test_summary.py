@@ -12,7 +12,7 @@ from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_merged_chart import cut_off
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import lakeside, person
-from tests.unit.gateway.vaults import vault_place
+from tests.unit.gateway.vaults import ANN, vault_place
 
 pytestmark = pytest.mark.slow
 PROBLEMS, ALLERGIES, MEDICATION = "11450-4", "48765-2", "10160-0"
@@ -129,3 +129,37 @@ async def test_frequent_tests_do_not_push_an_older_one_out(place: Place, monkeyp
     assert "may be missing" not in results["text"]["div"]
     monkeypatch.setattr("p2pledger.gateway.operations.summary_results._EXCLUDED_MAX", 0)
     assert "may be missing" in sections((await place.get("Patient/ann/$summary")).json())[RESULTS]["text"]["div"]
+
+
+async def test_a_vault_serves_a_transaction_whose_entries_have_other_ids_or_none(tmp_path: Path) -> None:
+    about = {"patient": {"reference": "Patient/ann"}}
+    drugs = {"urn:uuid:1": {"id": "m17", "code": {"text": "Insulin"}}, "urn:uuid:2": {"code": {"text": "Warfarin"}}}
+    records = [
+        person("ann", "756.1"),
+        *({"resourceType": "AllergyIntolerance", "code": {"text": one}, **about} for one in ("Latex", "Iodine")),
+        *(prescription(one) | {"id": one[-1], "subject": about["patient"]} for one in drugs),
+    ]
+    entries = [{"fullUrl": url, "resource": {"resourceType": "Medication", **one}} for url, one in drugs.items()]
+    bundle = {"resourceType": "Bundle", "type": "collection", "entry": [*({"resource": x} for x in records), *entries]}
+    async with vault_place(tmp_path, sample=False) as place:
+        await place.custodian.take_in(json.dumps(bundle).encode(), [ANN])
+        found = sections((await place.ask("GET", "Patient/ann/$summary")).json())
+        assert all(one in found[MEDICATION]["text"]["div"] for one in ("Insulin", "Warfarin"))
+        assert all(one in found[ALLERGIES]["text"]["div"] for one in ("Latex", "Iodine"))
+        assert (await place.ask("GET", listed(found[ALLERGIES])[0])).status_code == 200
+        included = (await place.ask("GET", "MedicationRequest?patient=ann&_include=MedicationRequest:medication")).text
+        assert "Insulin" in included and "Warfarin" in included
+        assert (await place.ask("GET", "Patient/ann/$everything?_typeFilter=Flag?status=active")).status_code == 400
+
+
+async def test_everything_filters_single_types_on_every_page(place: Place) -> None:
+    orders = ({"resourceType": "ServiceRequest", "id": one, "status": one} for one in ("active", "completed"))
+    place.patient("ann", condition("asthma"), *orders)
+    place.consent("ann")
+    search = "Patient/ann/$everything?_type=Condition,ServiceRequest&_typeFilter="
+    first = (await place.get(f"{search}ServiceRequest?status=active&_count=1")).json()
+    links = {one["relation"]: one["url"] for one in first["link"]}
+    second = await place.get(f"Patient/ann/$everything?{links['next'].partition('?')[2]}")
+    assert (first["total"], ids(second)[0], "_typeFilter" in links["self"]) == (2, "active", True)
+    for refused in "Flag", "Nothing?status=a", "ServiceRequest?subject.name=A", "Task?status=a&_typeFilter=Task?code=b":
+        assert (await place.get(search + refused)).status_code == 400, refused

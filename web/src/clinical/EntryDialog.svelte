@@ -5,6 +5,7 @@
   import { words } from '../words'
   import { attachmentsOf } from './attachments'
   import Badges from './Badges.svelte'
+  import { withContained } from './contained'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
   import { type Entry } from './entries'
@@ -25,8 +26,8 @@
   const series = $derived(entry.measurement && seriesOf(summary.chart.of(entry.section)).find((some) => some.some((one) => one.record === entry.record)))
   const resource = $derived(entry.resource)
   const named = $derived(listOf(resource?.resourceType === 'DiagnosticReport' ? resource.result : resource?.resourceType === 'Observation' ? resource.hasMember : null))
-  const index = $derived(new RecordIndex(named.length ? summary.chart.entries.filter((one) => one.measurement && one.source === entry.source) : []))
-  const members = $derived([...new Set(named.flatMap((one) => index.find('Observation', one, entry) ?? []))])
+  const index = $derived(new RecordIndex(named.length ? summary.chart.entries.filter((one) => one.measurement && !one.container && one.source === entry.source) : []))
+  const members = $derived([...new Set([...named.flatMap((one) => index.find('Observation', one, entry) ?? []), ...withContained(entry).slice(1)])])
   let dialog: HTMLDialogElement
 
   $effect(() => dialog.showModal())
@@ -66,7 +67,7 @@
     </details>
     <p><button class="quiet" onclick={() => saveAs('record.json', entry.record.data)}>{words.start.save}</button></p>
   {/if}
-  {@render actions?.(entry)}
+  {@render actions?.(entry.container ?? entry)}
 </dialog>
 
 <style>

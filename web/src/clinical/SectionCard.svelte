@@ -11,6 +11,7 @@
   import EntryName from './EntryName.svelte'
   import LatestValues from './LatestValues.svelte'
   import { medicinesOf } from './medicines'
+  import MedicineNotes from './MedicineNotes.svelte'
   import Medicines from './Medicines.svelte'
   import Results from './Results.svelte'
   import { SELECTORS, type Section } from './sections'
@@ -66,6 +67,7 @@
     </ul>
   {/if}
   {#if medicines?.rows.length}<Medicines rows={medicines.rows} />{/if}
+  {#if medicines}<MedicineNotes />{/if}
   <Entries entries={listed} {label} detail={DETAILS[section]} step={isEssential ? Infinity : ROWS} />
   {#if medicines?.rows.length && summary.chart.hospitals.length > 1}<p class="note info small">{told.severalLists}</p>{/if}
 
@@ -79,8 +81,8 @@
     <p class="empty">{told.empty.loading}</p>
   {:else if status.hasMore}
     <p class={['more row small', isEssential ? 'note warning' : 'soft']}>
-      {#if entries.length}{told.newest(entries.length)}{/if}
-      <button class="quiet" onclick={() => summary.chart.loadOlder(status.unfinished)}>{entries.length ? told.older : told.load}</button>
+      {#if entries.length}{status.unloaded.length ? told.notLoadedFrom(shown.list([...new Set(status.unloaded)])) : told.newest(entries.length)}{/if}
+      <button class="quiet" onclick={() => summary.chart.loadOlder(status.unfinished)}>{entries.length && !status.unloaded.length ? told.older : told.load}</button>
     </p>
   {/if}
 </section>

@@ -54,7 +54,7 @@
   const deathDates = $derived(joinTexts(identities.map((one) => one.deathDate && dateText(one.deathDate))))
   const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && !SELECTORS[one].priority && chart.status(one).isUncovered))
   const stale = $derived(new Map(chart.feeds.filter((one) => one.staleTrouble).map((one) => [one.source.name, one.staleTrouble])))
-  const explained = $derived([...chart.failures.keys(), ...chart.unreached, ...chart.feeds.filter((one) => one.unopened('some').length).map((one) => one.source.name)])
+  const explained = $derived([...chart.failures.keys(), ...chart.unreached, ...chart.feeds.filter((one) => one.unopened.length).map((one) => one.source.name)])
   const patchy = $derived(chart.incomplete.filter((one) => !explained.includes(one)))
   const silent = $derived(chart.hospitals.filter((name) => !chart.failures.has(name) && !chart.entries.some((one) => one.source.name === name)))
 </script>

@@ -14,7 +14,7 @@ import type {
   Observation,
 } from 'fhir/r4'
 import { DAY_MS } from '../words'
-import { LOINC, SNOMED, hasCode, hasIcdCode, matches } from './codes'
+import { LOINC, type Pattern, SNOMED, hasCode, hasIcdCode, matches } from './codes'
 import type { Description, Entry } from './entries'
 import { namesOf, valuesAt } from './facts'
 import { type Some, codesOf, conceptText, joinTexts, listOf, periodText, spanOf, termOf } from './fhir'
@@ -54,6 +54,7 @@ function isDirective(consent: Consent): boolean {
 }
 
 function isAboutPregnancy({ code, valueCodeableConcept }: Observation): boolean {
+  if (matches('pregnancyStatusText', conceptText(code))) return true
   const tables = ['pregnancyStatusLoinc', 'pregnancyTestLoinc', 'deliveryDateLoinc'] as const
   const isNamed = [code, valueCodeableConcept].some((one) => hasCode(one, 'pregnantSnomed', SNOMED))
   return isNamed || tables.some((table) => hasCode(code, table, LOINC))
@@ -62,8 +63,11 @@ function isAboutPregnancy({ code, valueCodeableConcept }: Observation): boolean 
 function conditionKindOf({ code }: Condition): AlertKind | undefined {
   const isCoded = (name: 'pregnant' | 'implant' | 'warning') =>
     hasCode(code, `${name}Snomed`, SNOMED) || hasIcdCode(code, `${name}Icd`)
-  if (isCoded('pregnant') || matches('pregnantText', conceptText(code))) return 'pregnancy'
-  return isCoded('implant') ? 'implant' : isCoded('warning') ? 'flag' : undefined
+  const name = conceptText(code)
+  const isNamed = (pattern: Pattern) => matches(pattern, name) && !matches('deniedText', name)
+  if (isCoded('pregnant') || (isNamed('pregnantText') && !matches('pastText', name))) return 'pregnancy'
+  if (isCoded('implant') || isNamed('implantText')) return 'implant'
+  return isCoded('warning') || isNamed('warningText') ? 'flag' : undefined
 }
 
 /** Return the kind of alert that a record is, whether or not it is current. */

@@ -1,19 +1,22 @@
 /** An open chart: the entries loaded so far from all sources, and what is known about the rest. It is never stored. */
 
 import { equal } from '../core/bytes'
+import { withContained } from './contained'
 import { type Entry, type Loaded, entryOf, newestFirst, resourceOf } from './entries'
 import { RecordIndex, refersToProduct } from './references'
 import { OLDER_COUNT, SECTIONS, SELECTORS, type Section, homeOf } from './sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted } from './source'
 
-interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; unopened?: Page['unopened'] }
+interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; hasUnopened?: boolean }
 
-/** `watch` is the periodic check, `asked` the reader's button, and `emergency` a further emergency access. */
-export type RefreshKind = 'watch' | 'asked' | 'emergency'
+/** `watch` is the periodic check. `asked` is the reader's button, which in an emergency continues the emergency access. */
+export type RefreshKind = 'watch' | 'asked'
 
 export interface SectionStatus {
   isLoading: boolean
   hasMore: boolean
+  /** The names of the sources from which not even the newest records are loaded yet. */
+  unloaded: string[]
   /** The names of the sources from which records are missing because something failed. */
   failed: string[]
   /** What it means if the section has no entries. Only `noneRecorded` says that there are none. */
@@ -49,23 +52,19 @@ class Feed {
 
   /** Load again what was loaded. The entries stay in view meanwhile. */
   renew(kind: RefreshKind): Promise<void> {
-    const isDue = kind === 'watch' ? this.source.isWatched : kind === 'asked' || this.isBehind
+    const isDue = kind === 'asked' || this.source.isWatched
     if (!isDue || !this.source.renew || !this.pages.size || (kind === 'watch' && this.isRefreshing)) return this.queue
     if (kind !== 'watch') this.isRefreshing = true
     return (this.queue = this.queue.then(() => this.reread(kind)))
   }
 
-  /** The sections that a refresh has left behind, because only a further emergency access could complete them. */
-  unopened(which: string): Section[] {
-    return SECTIONS.filter((one) => this.progress[one].unopened === which)
+  /** The sections that the periodic check has left behind, because only a further emergency access could complete them. */
+  get unopened(): Section[] {
+    return SECTIONS.filter((one) => this.progress[one].hasUnopened)
   }
 
   remove(): void {
     this.isRemoved = true
-  }
-
-  private get isBehind(): boolean {
-    return this.unopened('some').length + this.unopened('unknown').length > 0
   }
 
   private get isClosed(): boolean {
@@ -73,18 +72,17 @@ class Feed {
   }
 
   private async reread(kind: RefreshKind): Promise<void> {
-    // A second press of the button must not break the glass once more.
-    const isDue = !this.isClosed && (kind !== 'emergency' || this.isBehind)
+    if (this.isClosed) return
     const beganMs = Date.now()
     const isShown = (section: Section) => this.pages.get(section)!.keys.size > 0 || !this.progress[section].hasMore
     const wanted = [...this.pages].filter(([section]) => isShown(section)).map(([section, { count }]) => ({ section, count }))
     try {
-      for await (const page of isDue ? this.source.renew!(wanted, kind === 'emergency') : []) {
+      for await (const page of this.source.renew!(wanted, kind === 'asked')) {
         if (this.isClosed) return
         this.replace(page)
       }
-      if (isDue && !this.isBehind) this.loadedMs = beganMs
-      if (isDue) this.staleTrouble = null
+      if (!this.unopened.length) this.loadedMs = beganMs
+      if (kind === 'asked' || !this.unopened.length) this.staleTrouble = null
     } catch (error) {
       this.staleTrouble = error
     }
@@ -93,14 +91,14 @@ class Feed {
 
   /** Put a section's new page in place of its old ones. Records that have not changed keep their entries. */
   private replace(page: Page): void {
-    const { section, records, unopened } = page
+    const { section, records, hasUnopened } = page
     const before = this.progress[section]
-    if (!unopened) this.pages.get(section)?.keys.clear()
+    if (!hasUnopened) this.pages.get(section)?.keys.clear()
     this.note(page, 0)
     const [current, data] = [[...this.pages.values()], new Map(records.map((one) => [one.key, one.data]))]
     this.keepOnly(({ record }) => current.some(({ keys }) => keys.has(record.key)) && equal(data.get(record.key) ?? record.data, record.data))
     this.add(page)
-    this.update(section, unopened ? { ...before, unopened } : { state: before.state, hasGaps: page.hasGaps, missing: page.missing, unopened })
+    this.update(section, hasUnopened ? { ...before, hasUnopened } : { state: before.state, hasGaps: page.hasGaps, missing: page.missing, hasUnopened })
   }
 
   private keepOnly(isKept: (entry: Entry) => boolean): void {
@@ -129,7 +127,7 @@ class Feed {
         if (this.source.renew) this.loadedMs ??= beganMs
         this.note(page, wanted.find((one) => one.section === page.section)?.count ?? 0)
         this.add(page)
-        waiting.delete(page.section)
+        if (!page.isDeferred) waiting.delete(page.section)
       }
     } catch (error) {
       this.trouble = error
@@ -138,7 +136,7 @@ class Feed {
     if (SECTIONS.every((one) => this.progress[one].state !== 'failed')) this.trouble = null
   }
 
-  private add({ section, records, coverage, hasMore, hasGaps, missing = [] }: Page): void {
+  private add({ section, records, coverage, hasMore, hasGaps, isDeferred, missing = [] }: Page): void {
     const known = new Set(this.entries.map((one) => one.record.key))
     const added = records.filter(({ key }) => !known.has(key) && known.add(key)).map((record): Loaded => {
       const resource = resourceOf(record)
@@ -148,7 +146,7 @@ class Feed {
     const products = new RecordIndex([...this.entries, ...added].filter(isProduct))
     const isOutdated = added.some(isProduct) ? refersToProduct : () => false
     this.entries = [...this.entries.map((one) => (isOutdated(one) ? entryOf(one, products) : one)), ...added.map((one) => entryOf(one, products))]
-    this.update(section, { state: 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
+    this.update(section, { state: isDeferred ? 'loading' : 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
   }
 
   private update(section: Section, change: Partial<Progress>): void {
@@ -174,7 +172,7 @@ export class Chart {
   /** Asks those again that are not among the sources. */
   retryOthers?: () => Promise<void>
   /** Newest first. */
-  readonly entries = $derived(withoutCopies(this.feeds.flatMap((one) => one.entries)).sort(newestFirst))
+  readonly entries = $derived(withoutCopies(this.feeds.flatMap((one) => one.entries)).flatMap(withContained).sort(newestFirst))
   private readonly bySection = $derived(Map.groupBy(this.entries, (one) => one.section))
   readonly hospitals = $derived([...new Set([...this.feeds, ...this.entries].map((one) => one.source.name))])
   private readonly closing = new AbortController()
@@ -256,15 +254,16 @@ export class Chart {
 
   status(section: Section): SectionStatus {
     const all = this.feeds.map((feed) => ({ ...feed.progress[section], name: feed.source.name }))
-    const broken = all.filter((one) => one.state === 'failed' || one.hasGaps || one.unopened === 'some').map((one) => one.name)
+    const broken = all.filter((one) => one.state === 'failed' || one.hasGaps || one.hasUnopened).map((one) => one.name)
     const failed = [...new Set([...broken, ...all.flatMap((one) => one.missing ?? []), ...this.unreached])]
     const isLoading = (!all.length && !this.lacksSources) || this.pending.length > 0 || all.some((one) => one.state === 'loading')
     const hasMore = all.some((one) => one.hasMore && one.state === 'idle')
+    const unloaded = this.feeds.filter((feed) => feed.progress[section].hasMore && feed.progress[section].state === 'idle' && !SELECTORS[section].priority && !feed.entries.some((one) => one.section === section)).map((feed) => feed.source.name)
     const isUncovered = all.some((one) => one.coverage === 'none')
     // A hospital that sends not even a Patient resource keeps the chart somewhere else.
     const isWhole = all.every(({ coverage, name }) => coverage === 'full' && this.of('patient').some((one) => one.source.name === name))
     const reasons = { loading: isLoading, failed: failed.length > 0, notLoaded: hasMore, notCovered: isUncovered, noneVisible: !isWhole || this.lacksSources }
     const emptiness = (Object.keys(reasons) as (keyof typeof reasons)[]).find((one) => reasons[one]) ?? 'noneRecorded'
-    return { isLoading, hasMore, failed, emptiness, isUncovered }
+    return { isLoading, hasMore, unloaded, failed, emptiness, isUncovered }
   }
 }

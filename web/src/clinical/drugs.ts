@@ -42,17 +42,20 @@ export function drugName(drug: Medication): string {
   return joinTexts([name, ...[conceptText(drug.form), ...ingredients].filter((one) => !includesWords(name, one))])
 }
 
+/** Return whether a word only names a drug's salt. In "potassium citrate", the salt is the drug. */
+const isMereSalt = (word: string, before: string[]) => isIn('salts', word) && !before.every((one) => isIn('salts', one))
+
 /** Return the words before an ingredient's strength, without the final vowel in which languages differ. */
 function substanceWords(part: string): string[] {
   const found: string[] = []
   for (const word of part.match(/[\p{L}\p{N}]+/gu) ?? []) {
     if (/^\d/.test(word)) {
       if (found.length) break
-    } else if (!(isIn('formWords', word) || (found.length && isIn('salts', word)) || /^a?nda\d/.test(word))) {
-      found.push(word.replace(/(?<=.{4})[aeo]$/, ''))
+    } else if (!(isIn('formWords', word) || isMereSalt(word, found) || /^a?nda\d/.test(word))) {
+      found.push(word)
     }
   }
-  return found
+  return found.map((word) => word.replace(/(?<=.{4})[aeo]$/, ''))
 }
 
 /** Reduce "24 HR Metformin hydrochloride 500 MG Oral Tablet" to "metformin". */
@@ -75,7 +78,8 @@ export function drugIdentityOf(order: NamesDrug, drug: Medication | undefined): 
     order.medicationReference?.display,
     active.map(itemOf).join(' / '),
   ].filter((one) => one !== undefined)
-  const codes = codings.flatMap(({ system, code }) => (system && code ? `${system}|${code}` : []))
+  const substances = active.length === 1 ? listOf(active[0]!.itemCodeableConcept?.coding).filter(namesADrug) : []
+  const codes = [...codings, ...substances].flatMap(({ system, code }) => (system && code ? `${system}|${code}` : []))
   const aliases = names.flatMap((name) => Array.from(name.matchAll(BRACKETS), (found) => simplified(found[1]!)))
   return { keys: [...codes, ...names.map(simplified)].filter(Boolean), aliases: aliases.filter(Boolean) }
 }

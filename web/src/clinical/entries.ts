@@ -17,7 +17,7 @@ import { RecordIndex } from './references'
 import { type Section } from './sections'
 import { type Source, type SourceRecord } from './source'
 import { statusOf } from './status'
-import { otherSubjectOf } from './subjects'
+import { isAboutAnother, otherSubjectOf } from './subjects'
 import { clinicalWords } from './words'
 
 export interface Badge { text: string; tone: '' | 'warning' | 'danger' | 'success' }
@@ -41,6 +41,8 @@ export interface Entry extends Loaded, Description {
   timeMs: number
   isCurrent: boolean
   alert?: AlertKind
+  /** The report that contains this result. */
+  container?: Entry
 }
 
 const DATES = `effectiveDateTime effectiveInstant effectivePeriod.start effectivePeriod.end onsetDateTime onsetPeriod.start occurrenceDateTime
@@ -98,7 +100,7 @@ function complete(plain: Entry, resource: FhirResource, index: RecordIndex<Loade
   const { isCurrent, badges } = statusOf(resource)
   const [title, other, facts] = [described.title || plain.title, otherSubjectOf(resource), factsOf(resource, plain.date)]
   const parts = described.product ? [resource, described.product] : [resource]
-  if (other) badges.unshift(warning(told.notThePatient))
+  if (isAboutAnother(resource)) badges.unshift(warning(told.notThePatient))
   if (parts.some((one) => one.implicitRules || JSON.stringify(one).includes('"modifierExtension":'))) badges.push(warning(told.modified))
   // A refuted allergy must not look dangerous, whatever risk was once recorded.
   badges.push(...described.badges.map((one): Badge => (isCurrent ? one : { ...one, tone: '' })))

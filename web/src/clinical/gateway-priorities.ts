@@ -16,6 +16,8 @@ export interface Found {
   /** Whether a search was given up before its end. */
   hasMore: boolean
   isDenied: boolean
+  /** Whether the search for the latest values has read all earlier ones too. */
+  hasAll?: boolean
 }
 interface Page {
   resources: FhirResource[]
@@ -25,11 +27,16 @@ interface Page {
 const [SIZE, PAGES_MAX] = ['_count=200', 5]
 /** Few enough for a URL, and for a request to another organisation's gateway. */
 const EXCLUDED_MAX = 30
-const ALERT_TYPES = 'Flag,Device,DeviceUseStatement'
+export const ALERT_TYPES = ['Flag', 'Device', 'DeviceUseStatement']
 const DIRECTIVE_TYPES = [
   ...codesIn('directiveLoinc').map((code) => `${LOINC}|${code}`),
   ...codesIn('directiveSnomed').map((code) => `${SNOMED}|${code}`),
 ].join()
+/** The types of which only few records are alerts, with the search that finds those. */
+export const ALERT_FILTERS = {
+  ServiceRequest: 'status=active',
+  DocumentReference: `type=${encodeURIComponent(DIRECTIVE_TYPES)}`,
+}
 
 const isObservation = (resource: FhirResource): resource is Observation => resource.resourceType === 'Observation'
 
@@ -41,6 +48,8 @@ function orElse<T>(read: () => T, otherwise: T): T {
     return otherwise
   }
 }
+
+export const mayBeAlert = (one: FhirResource): boolean => orElse(() => alertKindOf(one) !== undefined, true)
 
 /** Return the code by which a search can leave a test out, if this is a value of the patient's own. */
 function tokenOf(result: Observation): string | undefined {
@@ -76,15 +85,11 @@ export class PrioritySearch {
   async alerts(): Promise<Found> {
     const id = this.patient ?? (await this.ownId())
     const everything = `Patient/${id}/$everything`
-    if (id && !(await this.alertsAt(everything, `_type=${ALERT_TYPES},Consent&${SIZE}`))) {
+    if (id && !(await this.alertsAt(everything, `_type=${ALERT_TYPES.join()},Consent&${SIZE}`))) {
       this.found.hasGaps = true // A gateway of release 0.3.0 serves no advance directives.
-      await this.alertsAt(everything, `_type=${ALERT_TYPES}&${SIZE}`)
+      await this.alertsAt(everything, `_type=${ALERT_TYPES.join()}&${SIZE}`)
     }
-    const filters = {
-      ServiceRequest: 'status=active',
-      DocumentReference: `type=${encodeURIComponent(DIRECTIVE_TYPES)}`,
-    }
-    for (const [type, filter] of id && !this.found.isDenied ? Object.entries(filters) : []) {
+    for (const [type, filter] of id && !this.found.isDenied ? Object.entries(ALERT_FILTERS) : []) {
       const isRead = (await this.alertsAt(type, this.about(filter))) || (await this.alertsAt(type, this.about()))
       this.found.hasGaps ||= !isRead
     }
@@ -100,7 +105,7 @@ export class PrioritySearch {
       const filters = excluded.map((one) => `code:not=${encodeURIComponent(one)}`)
       const page = await this.page('Observation', next ?? this.about(...filters, '_sort=-date'), isObservation)
       if (!page && !excluded.length) break
-      if (page && !page.next) return this.found
+      if (page && !page.next) return { ...this.found, hasAll: !excluded.length }
       mayExclude &&= page !== null
       const results = page?.resources.filter(isObservation) ?? []
       for (const one of results) seen.set(one.id, one)
@@ -126,10 +131,9 @@ export class PrioritySearch {
 
   /** Read a search to its end. Return false if the gateway cannot carry it out. */
   private async alertsAt(path: string, first: string): Promise<boolean> {
-    const isAlert = (one: FhirResource) => orElse(() => alertKindOf(one) !== undefined, true)
     let query: string | undefined = first
     for (let count = 0; query !== undefined && count < PAGES_MAX; count++) {
-      const page = await this.page(path, query, isAlert)
+      const page = await this.page(path, query, mayBeAlert)
       if (!page) return false
       query = page.next
     }

@@ -5,7 +5,7 @@ import { unpack } from '../core/codec'
 import { Unavailable } from '../core/errors'
 import { bytes, number, row } from '../core/rows'
 import { type Json, codesOf, listOf } from './fhir'
-import { PrioritySearch } from './gateway-priorities'
+import { type Found, PrioritySearch } from './gateway-priorities'
 import { SECTIONS, SELECTORS, type Section } from './sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted, serverOf } from './source'
 
@@ -58,10 +58,11 @@ export function readAnswer(data: Bytes): Answer {
 
 export const resourcesOf = (bundle: Json): Json[] => listOf(bundle?.entry).flatMap((one) => one.resource ?? [])
 export const nextOf = (bundle: Json): string | undefined => listOf(bundle?.link).find((one) => one.relation === 'next')?.url.split('?')[1]
-const isWarning = (resource: Json) => resource.resourceType === 'OperationOutcome' && listOf(resource.issue).some((one) => one.severity !== 'information')
-const serverIn = (bundle: Json) => serverOf(bundle?.entry?.[0]?.fullUrl)
-const recordOf = (resource: Json, server?: string): SourceRecord => ({ server, key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
+export const isWarning = (resource: Json) => resource.resourceType === 'OperationOutcome' && listOf(resource.issue).some((one) => one.severity !== 'information')
+export const serverIn = (bundle: Json) => serverOf(bundle?.entry?.[0]?.fullUrl)
+export const recordOf = (resource: Json, server?: string): SourceRecord => ({ server, key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
 
+export const typesOf = (section: Section): string[] => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
 const placeOf = (section: Section) => (section === 'latest' ? SECTIONS.indexOf('vitals') + 0.5 : SECTIONS.indexOf(section))
 
 /** Divide a search that finds more than the gateway's limit into periods, newest first. Empty if that is impossible. */
@@ -90,24 +91,39 @@ export class GatewaySource implements Source {
   /** `patient` is the FHIR id, or null if patients read their own chart. */
   constructor(readonly name: string, private readonly get: Get, private readonly patient: string | null, readonly coverage: (section: Section) => Coverage) {}
 
-  /** A section that fails does not keep the later ones from loading. The first failure is thrown at the end. */
-  async *load(wanted: Wanted): AsyncGenerator<Page> {
+  /**
+   * A section that fails does not keep the later ones from loading. The first failure is thrown at the end.
+   * `withLatest` are results or vital signs that get only what the search for the latest values finds, if that works.
+   */
+  async *load(wanted: Wanted, withLatest: Wanted = []): AsyncGenerator<Page> {
     const failures: unknown[] = []
     // The newest results tell which tests the search for the latest values can leave out.
     for (const { section, count } of wanted.toSorted((a, b) => placeOf(a.section) - placeOf(b.section))) {
-      const page = await (SELECTORS[section].priority ? this.priorityPage(section) : this.page(section, count)).catch((error) => void failures.push(error))
-      if (page) yield page
+      try {
+        if (section === 'latest') yield* this.latestPages(withLatest)
+        else yield section === 'alerts' ? this.priorityPage(section, await this.priorities.alerts()) : await this.page(section, count)
+      } catch (error) {
+        failures.push(error)
+      }
     }
     if (failures.length) throw failures[0]
   }
 
   /** Sections that were never searched are left out. */
   renew(wanted: Wanted): AsyncGenerator<Page> {
-    const again = wanted.filter((one) => this.searched.has(one.section))
-    for (const { section } of again) this.left.delete(section)
+    this.restart()
+    return this.load(wanted.filter((one) => this.wasSearched(one.section)))
+  }
+
+  /** Forget how far each section was read. */
+  restart(): void {
+    this.left.clear()
     this.delivered.clear()
     this.results.clear()
-    return this.load(again)
+  }
+
+  wasSearched(section: Section): boolean {
+    return this.searched.has(section)
   }
 
   async binary(id: string): Promise<SourceRecord | null> {
@@ -117,10 +133,24 @@ export class GatewaySource implements Source {
     return recordOf(body)
   }
 
-  private async priorityPage(section: Section): Promise<Page> {
+  private get priorities(): PrioritySearch {
+    return new PrioritySearch(this.get, this.patient)
+  }
+
+  private async *latestPages(withLatest: Wanted): AsyncGenerator<Page> {
     const isRead = (one: Section) => this.left.get(one)?.every((queue) => !queue.length)
-    const search = new PrioritySearch(this.get, this.patient)
-    const found = section === 'alerts' ? await search.alerts() : isRead('results') && isRead('vitals') ? null : await search.latest(this.results.values())
+    const found = isRead('results') && isRead('vitals') ? null : await this.priorities.latest(this.results.values())
+    if (withLatest.length && found?.hasMore && !found.bundles.length) {
+      // The server cannot sort or list all results at once. A section's own search has ways around that.
+      return yield* this.load([...withLatest, { section: 'latest', count: 0 }])
+    }
+    yield this.priorityPage('latest', found)
+    for (const { section } of withLatest) {
+      yield { section, records: [], coverage: found?.isDenied ? 'none' : this.coverage(section), hasMore: !found?.hasAll, hasGaps: found?.hasGaps }
+    }
+  }
+
+  private priorityPage(section: Section, found: Found | null): Page {
     const records = (found?.bundles ?? []).flatMap((bundle) => resourcesOf(bundle).map((one) => recordOf(one, serverIn(bundle))))
     this.searched.add(section)
     return { section, records, coverage: found?.isDenied ? 'none' : this.coverage(section), hasMore: found?.hasMore ?? false, hasGaps: found?.hasGaps }
@@ -185,58 +215,6 @@ export class GatewaySource implements Source {
     const size = Math.min(Math.max(count, 50), PAGE_MAX)
     return [whose, current.query, ...periodQuery(current), current.date && `_sort=-${current.date}`, `_count=${size}`].filter(Boolean).join('&')
   }
-}
-
-/**
- * Open a chart in an emergency with six searches, because each search is an access that a privacy officer must review.
- * One search has the essential sections, three have the alerts, and two the results and vital signs. The rest loads only
- * on request, apart from the sections in `further`.
- */
-export function withFewSearches(source: GatewaySource, get: Get, patient: string, further: readonly Section[] = []): Source & Pick<GatewaySource, 'renew'> {
-  const typesOf = (section: Section) => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
-  const isFetchedTogether = (section: Section) => SELECTORS[section].isEssential && !SELECTORS[section].priority
-  let isOpen = false
-  let together: Wanted = []
-  let server: string | undefined
-
-  /** Null if the gateway cannot give all of these sections at once. */
-  async function everything(wanted: Wanted): Promise<Json[] | null> {
-    const found: Json[] = []
-    let query: string | undefined = `_type=${wanted.flatMap((one) => typesOf(one.section))}&_count=${PAGE_MAX}`
-    while (query) {
-      const { status, body } = await get(`Patient/${patient}/$everything?${query}`)
-      if (status !== 200 || resourcesOf(body).some(isWarning)) return null
-      found.push(...resourcesOf(body))
-      server ??= serverIn(body)
-      query = nextOf(body)
-    }
-    // The banner names the first Patient, and the chart may also have merged duplicates.
-    return found.filter((one) => one.resourceType !== 'Patient' || one.id === patient || patient.startsWith('$'))
-  }
-
-  async function* open(wanted: Wanted): AsyncGenerator<Page> {
-    const essential = wanted.filter((one) => isFetchedTogether(one.section))
-    const found = await everything(essential)
-    const searched = wanted.filter((one) => ['alerts', 'latest', 'results', 'vitals', ...further].includes(one.section) || (!found && essential.includes(one)))
-    isOpen = true
-    together = found ? essential : []
-    yield* wanted.filter((one) => !searched.includes(one)).map(({ section }) => pageOf(section, found ?? []))
-    yield* source.load(searched)
-  }
-
-  async function* renew(wanted: Wanted): AsyncGenerator<Page> {
-    const found = together.length ? await everything(together) : []
-    yield* found ? together.map(({ section }) => pageOf(section, found)) : source.load(together)
-    yield* source.renew(wanted.filter((one) => found || !isFetchedTogether(one.section)))
-    if (!found) together = []
-  }
-
-  function pageOf(section: Section, found: Json[]): Page {
-    const records = found.filter((one) => typesOf(section).includes(one.resourceType)).map((one) => recordOf(one, server))
-    return { section, records, coverage: source.coverage(section) === 'full' ? 'full' : 'limited', hasMore: !SELECTORS[section].isEssential }
-  }
-
-  return { name: source.name, renew, binary: (id) => source.binary(id), load: (wanted) => (isOpen ? source.load(wanted) : open(wanted)) }
 }
 
 /** Return the weakest coverage among a section's classes. */

@@ -1,7 +1,7 @@
 /** Read an Observation's values, reference ranges and flags. */
 
 import type { CodeableConcept, Observation, ObservationComponent } from 'fhir/r4'
-import { LOINC, isIn } from './codes'
+import { LOINC, isIn, matches } from './codes'
 import type { Badge } from './entries'
 import { dataText } from './facts'
 import { codesOf, conceptText, joinTexts, listOf, numberText, quantityText, rangeText, unitOf } from './fhir'
@@ -36,7 +36,7 @@ function flagOf(concept: CodeableConcept): Badge {
   const known: Record<string, string> = told.flags
   const codes = codesOf(concept)
   const code = codes.find((one) => Object.hasOwn(known, one))
-  const tone = codes.some((one) => isIn('criticalFlag', one)) ? 'danger' : codes.some((one) => UNREMARKABLE.includes(one)) ? '' : 'warning'
+  const tone = codes.some((one) => isIn('criticalFlag', one)) || matches('criticalText', conceptText(concept)) ? 'danger' : codes.some((one) => UNREMARKABLE.includes(one)) ? '' : 'warning'
   return { text: code ? known[code]! : conceptText(concept), tone }
 }
 

@@ -28,6 +28,7 @@ type MedicineRecord = Order | MedicationAdministration | MedicationDispense
 const told = clinicalWords
 const STATED = ['authoredOn', 'dateAsserted', 'effectiveDateTime', 'effectivePeriod.start']
 const ENDS = ['effectivePeriod.end', 'dosageInstruction.timing.repeat.boundsPeriod.end']
+const RECENT_MS = 90 * DAY_MS
 
 export function describeMedicine(record: MedicineRecord, drug: Medication | undefined): Description {
   const display = record.medicationReference?.display ?? ''
@@ -93,7 +94,9 @@ function disagreementsOf(lead: Entry, others: readonly Entry[]): Badge[] {
     if (one.isCurrent && isForbidden(one)) return told.doNotGive
     return !one.isCurrent || statusIn(one) === 'on-hold' ? termOf(told.statuses, statusIn(one)) : ''
   }
-  const objections = new Set(others.map(objectionOf).filter((one) => one && one !== objectionOf(lead)))
+  // A stopped cream must not read as a stop of the tablets.
+  const named = (one: Entry) => objectionOf(one) + (includesWords(lead.title, one.title) ? '' : ` (${one.title})`)
+  const objections = new Set(others.filter((one) => ![objectionOf(lead), ''].includes(objectionOf(one))).map(named))
   if (objections.size) return Array.from(objections, (one) => ({ text: told.disagreement(one), tone: 'danger' }))
   const differs = (one: Entry) =>
     one.title !== lead.title || one.detail !== lead.detail || objectionOf(one) !== objectionOf(lead)
@@ -117,4 +120,30 @@ export function medicinesOf(entries: readonly Entry[]): { rows: MedicineRow[]; e
   const rows = byDrug(entries).flatMap(rowOf)
   const shown = new Set(rows.flatMap((one) => [one.lead, ...one.others]))
   return { rows: rows.sort((a, b) => +isUrgent(b) - +isUrgent(a)), ended: entries.filter((one) => !shown.has(one)) }
+}
+
+/** A hospital's old prescriptions are left out, because many systems mark every finished one as stopped. */
+function mayConcern(stop: Entry, current: Entry): boolean {
+  const isOwnOrder = stop.source.name === current.source.name && stop.resource?.resourceType === 'MedicationRequest'
+  const isOld = () => lastOf(stop, [...STATED, ...ENDS])[1] < Date.now() - RECENT_MS
+  return isIn('halted', statusIn(stop)) && !(isOwnOrder && isOld()) && mayBeNewer(stop, current)
+}
+
+/** Return the newest stop of each drug that has no row, if it could be about a listed drug under another name. */
+export function unmatchedStops(orders: readonly Entry[]): Entry[] {
+  const current = orders.filter((one) => one.isCurrent)
+  const unlisted = byDrug(orders).filter((some) => !some.some((one) => one.isCurrent))
+  return unlisted.flatMap((some) => {
+    const stops = some.filter((one) => current.some((other) => mayConcern(one, other)))
+    return stops.sort((a, b) => lastOf(b, STATED)[0] - lastOf(a, STATED)[0] || 0).slice(0, 1)
+  })
+}
+
+/** Return the newest dose or dispense of each drug that has no row, unless it is old. `doses` are newest first. */
+export function unlistedDoses(orders: readonly Entry[], doses: readonly Entry[]): Entry[] {
+  const isRunning = ({ resource }: Entry) => valuesAt(resource, 'status').includes('in-progress')
+  const isRecent = (one: Entry) => !one.date || isRunning(one) || one.timeMs > Date.now() - RECENT_MS
+  const recent = doses.filter((one) => one.isCurrent && isRecent(one))
+  const groups = byDrug([...orders.filter((one) => one.isCurrent), ...recent])
+  return groups.map(([first]) => first!).filter((one) => recent.includes(one))
 }

@@ -1,6 +1,7 @@
 /** Group observations into series, and find the latest values of each. As in p2pledger/fhir/clinical/results.py. */
 
 import type { Observation } from 'fhir/r4'
+import { DAY_MS } from '../words'
 import { isIn } from './codes'
 import type { Entry } from './entries'
 import { codesOf, spanOf } from './fhir'
@@ -56,11 +57,20 @@ export function latestOf(series: Series): { values: Result[]; replaced: Result[]
   return { values: latest.filter((one) => !replaced.has(one)), replaced: [...replaced.keys()] }
 }
 
-/** Return the critical values of the latest time. A replaced finding counts, as it may be a second organism. */
+/** Return the results that may be the latest although they are sorted after it, because a date is vague or impossible. */
+function perhapsLatest(series: Series): Result[] {
+  const latestMs = series.find((one) => one.timeMs <= Date.now() + DAY_MS)?.timeMs ?? Infinity
+  const replaced = replacementsIn(series)
+  return series.filter((one) => (spanOf(one.date)?.[1] ?? Infinity) > latestMs && !replaced.has(one))
+}
+
+/** Return the critical values that may be the latest. A replaced finding counts, as it may be a second organism. */
 export function criticalOf(series: Series): Result[] {
   const { values, replaced } = latestOf(series)
-  const standing = [...values, ...replaced.filter((one) => one.measurement.kind === 'text')]
-  return standing.filter((one) => one.measurement.flags.some((flag) => flag.tone === 'danger'))
+  const findings = replaced.filter((one) => one.measurement.kind === 'text')
+  return [...new Set([...values, ...findings, ...perhapsLatest(series)])].filter((one) =>
+    one.measurement.flags.some((flag) => flag.tone === 'danger'),
+  )
 }
 
 /** Group entries. Critical values come first, then abnormal ones, then the laboratory's, and answers to surveys last. */

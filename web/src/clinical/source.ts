@@ -27,10 +27,12 @@ export interface Page {
   hasMore: boolean
   /** Whether records that the reader may see are missing, for example because a server failed. */
   hasGaps?: boolean
+  /** Whether another page of this section follows in the same load. */
+  isDeferred?: boolean
   /** The other hospitals that the source has asked in vain. */
   missing?: readonly string[]
-  /** Set if a renewed page only adds to what is loaded: whether new records remain that need an emergency access. */
-  unopened?: 'none' | 'some' | 'unknown'
+  /** Set if a renewed page only adds to what is loaded: new records remain that need an emergency access. */
+  hasUnopened?: boolean
 }
 
 export type Wanted = readonly { section: Section; count: number }[]
@@ -40,7 +42,7 @@ export interface Source {
   readonly name: string
   /** Yield the next records of each section, newest first. A source remembers how far it has read. */
   load(wanted: Wanted): AsyncIterable<Page>
-  /** Yield the sections again from their newest records. `mayBreakGlass` allows an access that must be reviewed. */
+  /** Yield the sections again from their newest records. `mayBreakGlass` allows a further emergency access. */
   renew?(wanted: Wanted, mayBreakGlass: boolean): AsyncIterable<Page>
   /** Whether renewing leaves nothing in the patient's log unless there are new records, so that it can be done unasked. */
   readonly isWatched?: boolean

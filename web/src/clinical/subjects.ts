@@ -5,6 +5,7 @@ import { conceptText, joinTexts, listOf } from './fhir'
 
 export const FOCUS_CODE = 'http://hl7.org/fhir/StructureDefinition/observation-focusCode'
 const NOT_A_PATIENT = /(^|\/)(Group|Device|Location|RelatedPerson|Practitioner)(\/|$)/
+const OWN_CARE = /(^|\/)(AllergyIntolerance|Condition|Encounter|Medication[A-Za-z]*|Procedure)(\/|$)/
 
 const lastPart = (address: string) => address.replace(/\/_history\/.*/, '').replace(/^urn:uuid:|.*\//, '')
 
@@ -24,4 +25,11 @@ export function otherSubjectOf(resource: FhirResource): string {
     ...others.map((one) => one.display || one.reference || one.type || one.identifier?.value || '?'),
     ...coded.map((one) => conceptText(one.valueCodeableConcept) || '?'),
   ])
+}
+
+/** Return whether `otherSubjectOf` names more than a part of the patient's own care, such as her tumour. */
+export function isAboutAnother(resource: FhirResource): boolean {
+  if (resource.resourceType !== 'Observation') return otherSubjectOf(resource) !== ''
+  const isOwn = ({ reference, type }: Reference) => [reference, type].some((name) => OWN_CARE.test(name ?? ''))
+  return otherSubjectOf({ ...resource, focus: listOf(resource.focus).filter((one) => !isOwn(one)) }) !== ''
 }

@@ -23,14 +23,12 @@
   const name = $derived(identityOf(chart.of('patient')[0]?.resource ?? found.patient ?? {}).name)
   const tabTitle = $derived(joinTexts([name, chartWords.number(found.number ?? id), told.charts.heading], ' · '))
 
-  const behind = (unopened: string) => chart.feeds.filter((feed) => feed.unopened(unopened).length)
+  const behind = $derived(chart.feeds.filter((feed) => feed.unopened.length))
   const waiting = $derived(
-    behind('some').map((feed) => {
-      const sections = feed.unopened('some').map((one) => chartWords.sections[one])
-      return said.newRecords(feed.source.name, shown.list(sections))
-    }),
+    behind.map(({ source, unopened }) =>
+      said.newRecords(source.name, shown.list(unopened.map((one) => chartWords.sections[one]))),
+    ),
   )
-  const unchecked = $derived(behind('unknown').map((feed) => feed.source.name))
 </script>
 
 <!-- The browser's history keeps a tab's last title. -->
@@ -54,12 +52,11 @@
 
 {#snippet notes()}
   <HospitalNotes {whole} {explain} />
-  {#if waiting.length || unchecked.length}
+  {#if waiting.length}
     <div class="note warning" role="status">
       {#each waiting as sentence (sentence)}<p><strong>{sentence}</strong></p>{/each}
-      {#if unchecked.length}<p>{said.unchecked(shown.list(unchecked))}</p>{/if}
       <p class="actions">
-        <button class="quiet danger" onclick={() => chart.refresh('emergency')}>{said.breakAgain}</button>
+        <button class="quiet danger" onclick={() => chart.refresh('asked')}>{said.breakAgain}</button>
         <span class="small">{said.reviewed}</span>
       </p>
     </div>

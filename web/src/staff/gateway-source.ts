@@ -1,11 +1,11 @@
 /** A practitioner's source for the records on one hospital's FHIR server, behind our own gateway or another member's. */
 
-import { GatewaySource, type Get, staffCoverage, withFewSearches } from '../clinical/gateway'
-import { SELECTORS } from '../clinical/sections'
-import { type Page, type Source, type Wanted } from '../clinical/source'
+import { GatewaySource, type Get, staffCoverage } from '../clinical/gateway'
+import { withFewSearches } from '../clinical/gateway-opening'
+import { type Source } from '../clinical/source'
 import { type Reader } from './conversation'
 import { THE_PATIENT, memberGateway } from './member-gateway'
-import { type Member, type Place, locate, ordinary } from './places'
+import { type Member, type Place } from './places'
 import { RelayedRecords } from './relayed-records'
 import { Declined } from './server'
 import { ownGateway } from './sources'
@@ -27,7 +27,7 @@ function withOneRefusal(get: Get, place: Place): Get {
   }
 }
 
-function plainSource(reader: Reader, name: string, place: Place, members: readonly Member[]): Required<Source> {
+export function gatewaySource(reader: Reader, name: string, place: Place, members: readonly Member[]): Source {
   const isOwn = place.gateway === 'own'
   const relayed = new RelayedRecords(members.filter((one) => place.merged.includes(one.id)))
   const get = withOneRefusal(isOwn ? relayed.watch(ownGateway(reader)) : memberGateway(reader, place.pid!), place)
@@ -42,33 +42,5 @@ function plainSource(reader: Reader, name: string, place: Place, members: readon
     binary: (id) => source.binary(id),
     load: (wanted) => relayed.attribute(source.load(wanted)),
     renew: (wanted) => relayed.attribute(source.renew(wanted)),
-  }
-}
-
-export function gatewaySource(reader: Reader, name: string, place: Place, members: readonly Member[]): Source {
-  const source = plainSource(reader, name, place, members)
-  if (reader.purpose !== 'BTG') return source
-
-  /** A gateway cannot list records without an access, so only an ordinary permission can spare a further review. */
-  async function* withoutReview(wanted: Wanted): AsyncGenerator<Page> {
-    const usual = await locate(ordinary(reader), place.hospital, place.pid!)
-    const coverageOf = staffCoverage(usual.coverage)
-    const canRead = usual.gateway === place.gateway && Object.values(usual.coverage).some((one) => one !== 'none')
-    const readable = wanted.filter(({ section }) => canRead && coverageOf(section) !== 'none')
-    for (const { section } of wanted.filter((one) => !readable.includes(one))) {
-      yield { section, records: [], coverage: 'none', hasMore: true, unopened: 'unknown' }
-    }
-    if (!readable.length) return
-    const newest = readable.map(({ section, count }) => ({ section, count: SELECTORS[section].first || count }))
-    for await (const page of plainSource(ordinary(reader), name, usual, members).load(newest)) {
-      const isWhole = page.coverage === 'full' && !page.hasGaps && !page.missing?.length && !place.merged.length
-      const wasSearched = page.records.length > 0 || !page.hasMore
-      yield { ...page, unopened: isWhole && wasSearched ? 'none' : 'unknown' }
-    }
-  }
-
-  return {
-    ...source,
-    renew: (wanted, mayBreakGlass) => (mayBreakGlass ? source.renew(wanted, true) : withoutReview(wanted)),
   }
 }

@@ -33,7 +33,7 @@ const parse = (data: Bytes) => JSON.parse(new TextDecoder().decode(data)) as Res
 
 /** Translate the target of a search or of `$everything`. Null for anything else. */
 function searchOf(path: string, query: URLSearchParams): Search | null {
-  if (path === `Patient/${THE_PATIENT}/$everything`) {
+  if (path === `Patient/${THE_PATIENT}/$everything` && !query.has('_typeFilter')) {
     const types = (query.get('_type') ?? '').split(',').filter((one) => one !== 'Medication')
     return { types, parameters: [], count: null, sort: '' }
   }

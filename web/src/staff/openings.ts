@@ -9,7 +9,8 @@ import { type Bytes, hex } from '../core/bytes'
 export interface EmergencyRead {
   pid: Bytes
   organisation: Bytes
-  person: Bytes
+  /** The name that the employer has signed, or else the id. One person has an id for each device and each gateway. */
+  reader: string
   /** The time of the access, plus the time that the consortium allows for a review. */
   dueMs: number
 }
@@ -23,7 +24,7 @@ const ACCESSES_MAX = 64
 export function openingsOf<T extends EmergencyRead>(accesses: readonly T[]): T[][] {
   const [openings, latest] = [[] as T[][], new Map<string, T[]>()]
   for (const access of accesses.toSorted((a, b) => a.dueMs - b.dueMs)) {
-    const key = [access.organisation, access.person, access.pid].map((one) => hex(one)).join()
+    const key = [hex(access.organisation), hex(access.pid), access.reader].join()
     const opening = latest.get(key)
     if (opening && access.dueMs - opening[0]!.dueMs < OPENING_MS && opening.length < ACCESSES_MAX) {
       opening.push(access)

@@ -46,7 +46,10 @@ export class VaultSource implements Source {
     private readonly listener: VaultListener,
   ) {}
 
-  /** All sections are requested together, so that opening a chart is usually one line in the patient's log. */
+  /**
+   * All sections are requested together, so that opening a chart is usually one line in the patient's log. A vault that
+   * must first decrypt a long chart defers the alerts and latest values, which are then requested by themselves.
+   */
   async *load(wanted: Wanted): AsyncGenerator<Page> {
     const loaded = (section: Section) => this.progress.get(section)?.count ?? 0
     const asked = wanted.map(({ section, count }) => windowOf(section, loaded(section), count))
@@ -57,23 +60,30 @@ export class VaultSource implements Source {
     )
     if (denial && isClosed && !this.progress.size) throw new Declined(403, told.charts.refused(denial))
     const unfinished = wanted.map((one) => one.section).filter((_, at) => windows[at]!.hasMore)
+    const isShort = (at: number) => windows[at]!.hasMore && windows[at]!.refs.length < wanted[at]!.count
+    const priorities = wanted.filter((one) => SELECTORS[one.section].priority)
+    const mayDefer = priorities.length < wanted.length
+    const deferred = wanted.filter((one, at) => mayDefer && priorities.includes(one) && isShort(at))
     for (const [at, { section }] of wanted.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
-      this.progress.set(section, { count: loaded(section) + refs.length, hasMore })
+      const isDeferred = deferred.includes(wanted[at]!)
+      if (!isDeferred) this.progress.set(section, { count: loaded(section) + refs.length, hasMore })
       yield {
         section,
         records,
         coverage,
         hasMore,
+        isDeferred,
         hasGaps: records.length < refs.length || this.mayLack(section, unfinished),
       }
     }
+    if (deferred.length) yield* this.load(deferred)
   }
 
   /**
    * List the sections again, which needs no access, and request only the records that are new. In an emergency, they
-   * are requested under the reader's ordinary permission unless `mayBreakGlass`, so that no further review is due.
+   * are requested under the reader's ordinary permission unless `mayBreakGlass`, because only a person may break the glass.
    */
   async *renew(wanted: Wanted, mayBreakGlass: boolean): AsyncGenerator<Page> {
     const sections = wanted.map((one) => one.section).filter((one) => this.countToRenew(one) > 0)
@@ -83,12 +93,13 @@ export class VaultSource implements Source {
     const lacking = windows.flatMap((one) => one.refs).filter(isNew)
     const reader = this.reader.purpose === 'BTG' && !mayBreakGlass ? ordinary(this.reader) : this.reader
     const accesses = lacking.length ? (await this.request(reader, asked, lacking)).accesses : []
-    const unfinished = sections.filter((_, at) => windows[at]!.hasMore)
+    const skipped = [...this.progress].filter(([one, { hasMore }]) => hasMore && !sections.includes(one))
+    const unfinished = [...sections.filter((_, at) => windows[at]!.hasMore), ...skipped.map(([one]) => one)]
     for (const [at, section] of sections.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
       if (reader !== this.reader && refs.some(isNew)) {
-        yield { section, records, coverage, hasMore, unopened: 'some' }
+        yield { section, records, coverage, hasMore, hasUnopened: true }
       } else {
         this.progress.set(section, { count: refs.length, hasMore })
         yield {

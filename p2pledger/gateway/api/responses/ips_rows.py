@@ -6,15 +6,17 @@ from contextlib import suppress
 from p2pledger.fhir.clinical.allergies import allergen_of, is_negation
 from p2pledger.fhir.clinical.courses import dosages_of
 from p2pledger.fhir.clinical.elements import concept_text, objects, text, texts
-from p2pledger.fhir.clinical.results import other_subject
+from p2pledger.fhir.clinical.results import is_about_another, other_subject
 from p2pledger.fhir.clinical.status import statuses_of
 from p2pledger.fhir.clinical_dates import clinical_date
+from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.operations.summary_sections import SummaryRow
 from p2pledger.primitives.errors import InvalidInput
 
 COLUMNS = ("Record", "Status", "Date", "Source")
 MORE = "the record has more"
+MODIFIED = "CAUTION: the record has a qualifier that may change its meaning"
 _NAMES = ("code", "medicationCodeableConcept", "vaccineCode", "type", "category", "scope")
 _PROVISIONS = {"deny": "REFUSES", "permit": "permits"}
 _IN_ROW = """code medicationCodeableConcept medicationReference vaccineCode device deviceName form focus criticality
@@ -32,10 +34,19 @@ def cells_of(row: SummaryRow) -> tuple[str, ...]:
     described = ": ".join(filter(None, [_label(resource, row.product), *_details(resource)]))
     return (
         f"{described} ({MORE})" if _has_more(resource) or _has_more(row.product or {}) else described,
-        ", ".join([*statuses_of(resource), *row.remarks]),
+        ", ".join([*statuses_of(resource), *_caveats(resource, row.product), *row.remarks]),
         _date(resource),
         row.record.hospital,
     )
+
+
+def _caveats(resource: Resource, product: Resource | None) -> Iterator[str]:
+    """Yield what changes the meaning of a record's status."""
+    if (intent := text(resource, "intent")) in ("proposal", "plan", "option"):
+        yield f"NOT ORDERED ({intent})"
+    parts = (part for one in (resource, product or {}) for part, _ in objects_in(one))
+    if any("modifierExtension" in one or "implicitRules" in one for one in parts):
+        yield MODIFIED
 
 
 def _label(resource: Resource, product: Resource | None) -> str:
@@ -49,7 +60,9 @@ def _label(resource: Resource, product: Resource | None) -> str:
     if label and display.lower() not in label.lower():
         label = f"{label} (also named {display})"
     label = label or display or f"(unnamed {resource['resourceType']})"
-    return f"{label} (NOT ABOUT THE PATIENT, but about {other})" if (other := other_subject(resource)) else label
+    if is_about_another(resource):
+        return f"{label} (NOT ABOUT THE PATIENT, but about {other_subject(resource)})"
+    return f"{label} (about {focus})" if (focus := other_subject(resource)) else label
 
 
 def _name(resource: Resource) -> str:

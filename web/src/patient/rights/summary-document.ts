@@ -7,7 +7,7 @@ import { type Chart } from '../../clinical/chart.svelte'
 import { completenessOf } from '../../clinical/completeness'
 import { type Badge, type Entry, dangerousFirst } from '../../clinical/entries'
 import { dateText, identityOf, joinTexts, momentText } from '../../clinical/fhir'
-import { medicinesOf } from '../../clinical/medicines'
+import { medicinesOf, unmatchedStops } from '../../clinical/medicines'
 import { noteTextOf } from '../../clinical/patient-notes'
 import { SECTIONS, SELECTORS, type Section } from '../../clinical/sections'
 import { type Series, criticalOf, latestOf, seriesOf } from '../../clinical/series'
@@ -81,7 +81,9 @@ function contentsOf(chart: Chart, section: Section): { rows: Paragraph[]; ended:
       rowOf(lead, badges),
       ...others.map((one) => rowOf(one, [], 'related').map((line) => ({ ...line, isIndented: true }))),
     ])
-    return { rows: drugs.flat(2), ended }
+    const stops = unmatchedStops(chart.of(section)).flatMap((one) => rowOf(one, [], 'related'))
+    const note = paragraph('warning', stops.length && clinicalWords.unmatchedStops)
+    return { rows: [...drugs.flat(2), ...note, ...stops], ended }
   }
   const entries = section === 'allergies' ? allergiesOf(chart.of(section)) : chart.of(section)
   const series = section === 'results' || section === 'vitals' ? seriesOf(entries) : []

@@ -1,0 +1,50 @@
+/** A vault of release 0.3.0 finds no alerts or latest values, so the chart must say when it may lack some. */
+
+import { expect, test, vi } from 'vitest'
+import { Chart } from '../src/clinical/chart.svelte'
+import { completenessOf } from '../src/clinical/completeness'
+import { row } from '../src/core/rows'
+import type { Reader } from '../src/staff/conversation'
+import { askFor } from '../src/staff/reading'
+import { VaultSource } from '../src/staff/vault-source'
+
+vi.hoisted(() => vi.stubGlobal('navigator', { languages: ['en-GB'] }))
+vi.mock('../src/staff/reading', () => ({ askFor: vi.fn() }))
+vi.mock('../src/staff/places', () => ({}))
+vi.mock('../src/staff/shares', () => ({}))
+
+test.each([
+  ['today', 'laboratory', false],
+  ['0.3.0', 'nothing', false],
+  ['0.3.0', 'laboratory', true],
+])('a vault of %s that has more of %s may lack alerts and tests: %s', async (release, longClass, mayLack) => {
+  vi.mocked(askFor).mockImplementation(async (_, { windows }) => ({
+    windows: windows.map((one) => ({ refs: [], hasMore: row(row(one)[0]).includes(longClass), coverage: 'full' })),
+    origins: release === 'today' ? [] : null,
+    accesses: [],
+    need: null,
+    notes: [],
+  }))
+  const chart = new Chart()
+  await chart.add(new VaultSource('City', { purpose: 'TREAT' } as Reader, '7', { need: vi.fn(), note: vi.fn() }))
+  for (const step of ['opened', 'refreshed']) {
+    expect(completenessOf(chart, 'alerts').failed, step).toEqual(mayLack ? ['City'] : [])
+    expect(completenessOf(chart, 'results').mayLackTests, step).toBe(mayLack)
+    await chart.refresh('asked')
+  }
+})
+
+test.each(['noneVisible', 'failed'])('deferred alerts keep nothing else waiting, and end as %s', async (outcome) => {
+  const chart = new Chart()
+  const meanwhile: boolean[] = []
+  vi.mocked(askFor).mockImplementation(async (_, { windows }) => {
+    const isFirst = windows.length > 2
+    if (!isFirst) meanwhile.push(chart.status('allergies').isLoading, chart.status('alerts').isLoading)
+    if (!isFirst && outcome === 'failed') throw new Error('down')
+    const hasMore = windows.map((one) => isFirst && ['alert', 'latest'].includes(String(row(one)[0])))
+    const listed = hasMore.map((hasMore) => ({ refs: [], hasMore, coverage: 'full' as const }))
+    return { windows: listed, origins: [], accesses: [], need: null, notes: [] }
+  })
+  await chart.add(new VaultSource('City', { purpose: 'TREAT' } as Reader, '7', { need: vi.fn(), note: vi.fn() }))
+  expect([meanwhile, completenessOf(chart, 'alerts').emptiness]).toEqual([[false, true], outcome])
+})
