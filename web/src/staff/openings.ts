@@ -9,7 +9,7 @@ import { type Bytes, hex } from '../core/bytes'
 export interface EmergencyRead {
   pid: Bytes
   organisation: Bytes
-  /** The name that the employer has signed, or else the id. One person has an id for each device and each gateway. */
+  /** The reader's name, or else the id. One person has an id for each device and each gateway. */
   reader: string
   /** The time of the access, plus the time that the consortium allows for a review. */
   dueMs: number

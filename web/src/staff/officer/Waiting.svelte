@@ -9,6 +9,7 @@
   import Title from '../../parts/Title.svelte'
   import Trouble from '../../parts/Trouble.svelte'
   import { shown, words } from '../../words'
+  import { withReaderNames } from '../reader-names'
   import Deletion from './Deletion.svelte'
   import Deletions from './Deletions.svelte'
   import { type Duties, fetchDuties } from './duties'
@@ -24,7 +25,7 @@
 
   async function find() {
     try {
-      duties = await fetchDuties(ledger, persona, signed)
+      duties = await withReaderNames(await fetchDuties(ledger, persona, signed), hex(persona.account))
       trouble = duties ? null : new Refused(Code.suspended)
     } catch (error) {
       trouble = error
