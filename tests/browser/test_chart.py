@@ -148,7 +148,7 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
         doctor.press("Open the chart of")
     waits_for_summary(doctor, ALLERGENS[hospital], f"emergency at {hospital}")
     assert sum(url.endswith("/staff/gateway") for url in asked) <= 4, "each of these is an emergency access"
-    expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([12]\d\d\)"))
+    expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \(1\d\d\)"))
     section(doctor, "Results").get_by_role("button", name="Load older entries").click()
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([345]\d\d\)"))
     doctor.press("Potassium")
