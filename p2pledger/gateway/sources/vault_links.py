@@ -36,7 +36,7 @@ class VaultLinks:
     """Adds missing ids, and rewrites the `urn:` references to drugs and devices as `Type/id`."""
 
     def __init__(self) -> None:
-        self._known = TTLCache[tuple[bytes, str, RecordRef], dict[str, str]](_REMEMBERED_MAX, _REMEMBERED_S)
+        self._known: TTLCache[tuple[bytes, str, RecordRef], dict[str, str]] = TTLCache(_REMEMBERED_MAX, _REMEMBERED_S)
         """Each record's links, by reader and purpose, because a link may name only what that reader can see."""
 
     async def resolved(self, requester: Requester, one: Readable, opened: OpenedRecord) -> OpenedRecord:
