@@ -46,6 +46,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import BoxKey, Domain, SigningKey, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, ChainId, Millis, Signature
+from p2pledger.records.attached_files import attached_files, records_of_files
 from p2pledger.records.manifest import Manifest, copies_of, open_record, seal_manifest
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
@@ -120,10 +121,13 @@ def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
 
 
 def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> list[RecordRef]:
-    """Return the other copies and versions of these records in a patient's chart. Raises like `Vault.chart`."""
+    """Return the other copies and versions of these records, and their files. Raises like `Vault.chart`."""
+    manifests = list(vault.chart(pid))
+    files, holding = attached_files(vault, manifests), records_of_files(manifests)
+    contents = {held for ref in refs for file in files.get(ref, ()) for held in holding.get(file, ())}
     chart = [
         (manifest.ref(entry.index), copies_of(entry), sources.get(entry.index, ""))
-        for manifest in vault.chart(pid)
+        for manifest in manifests
         for sources in [manifest.sources]
         for entry in manifest.entries
         if entry.resource_id is not None
@@ -135,7 +139,7 @@ def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> lis
     return [
         ref
         for ref, name, source in chart
-        if ref not in refs and any(may_be_same_source(source, one) for one in meant.get(name, ()))
+        if ref not in refs and (ref in contents or any(may_be_same_source(source, one) for one in meant.get(name, ())))
     ]
 
 

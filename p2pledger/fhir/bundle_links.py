@@ -6,13 +6,14 @@ reader could tell afterwards which drug a prescription means.
 
 from dataclasses import dataclass
 
+from p2pledger.fhir.attachments import file_addresses
 from p2pledger.fhir.identity import name_of
 from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.primitives.crypto import sha256
 
-_TARGET_TYPES = frozenset({"Medication", "Device", "Observation"})
-"""The types that a summary looks up."""
+_TARGET_TYPES = frozenset({"Medication", "Device", "Observation", "Binary"})
+"""The types that a summary looks up, and files."""
 _LINKS_MAX, _ADDRESS_MAX = 200, 128
 """These keep a manifest small."""
 
@@ -45,4 +46,5 @@ class BundleLinks:
         """Return each of a record's references to these entries, with its target."""
         elements = objects_in(resource) if self._targets else ()
         addresses = dict.fromkeys(one["reference"] for one, _ in elements if isinstance(one.get("reference"), str))
+        addresses = dict.fromkeys(file_addresses(resource) if self._targets else ()) | addresses
         return [(one, target) for one in addresses if (target := self._targets.get(one))][:_LINKS_MAX]

@@ -18,7 +18,7 @@ from p2pledger.health.records.commitments import FHIR_JSON, SALT_BYTES, commit
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.primitives.text import text_of
-from p2pledger.records.consent_names import SEVERAL, Names, unenforceable
+from p2pledger.records.consent_names import FILES, SEVERAL, Names, unenforceable
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.records.multi_month import lasting_mark
 from p2pledger.records.uncovered_labels import unopened
@@ -152,9 +152,9 @@ def _exceptions(read: PcfConsent, names: Names, openings: Mapping[str, ActorOpen
 
 
 def _copies(one: Provision, names: Names) -> tuple[bytes, ...]:
-    """Return the handles that future copies of the named records will get, if the names file has them."""
-    keys = [copies_name(datum.reference) for datum in one.data if datum.kind == "record"]
-    return tuple(sorted({names.handles[key] for key in keys if key in names.handles}))
+    """Return the handles that future copies of the named records and their files will get, if they are known."""
+    records = [datum.reference for datum in one.data if datum.kind == "record"]
+    return tuple(sorted(names.any_under(copies_name(prefix + name) for name in records for prefix in ("", FILES))))
 
 
 def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, Any]]:
@@ -165,7 +165,9 @@ def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, A
     """
     named = ("records", "authors", "encounters")
     nothing: dict[str, Any] = dict.fromkeys(named, ())
-    later = [{**scope, **nothing, "compartments": copies}] if copies else []
+    later = [
+        {**scope, **nothing, "compartments": copies[at : at + _NAMED_MAX]} for at in range(0, len(copies), _NAMED_MAX)
+    ]
     if all(len(scope[name]) <= _NAMED_MAX for name in named):
         return [scope, *later]
     portions = [(name, at) for name in named for at in range(0, len(scope[name]), _NAMED_MAX)]
@@ -244,6 +246,8 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
         found = {handle for datum in data for handle in names.every(kind, datum.reference, datum.element)}
         if data:
             found |= meant_too(kind, [datum.reference for datum in data], names, is_denied=is_denied)
+        if kind == "record" and data:
+            found |= _files([datum.reference for datum in data], names, is_denied=is_denied)
         if is_denied:
             return tuple(sorted(found))
         return _at_most(_RECORDS_MAX if kind == "record" else _NAMED_MAX, tuple(sorted(found)), element)
@@ -265,6 +269,13 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
     }
 
 
+def _files(references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
+    """Return the handles of these records' files. A permission leaves out a file that another record has too."""
+    keys = {FILES + one for one in references}
+    others = () if is_denied else (name for name in names.handles if name.startswith(FILES) and name not in keys)
+    return names.any_under(keys) - names.any_under(others)
+
+
 def meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
     """Return the extra handles that naming these authors or encounters implies (see `fhir.origins`).
 
@@ -276,6 +287,4 @@ def meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: 
         meant = {f"{kind}/{UNKNOWN}", f"{kind}/{encounter_name(UNKNOWN)}", *(of_roles + one for one in references)}
     else:
         meant = {name for name in names.handles if name.startswith(of_roles)}
-    return {
-        one for name in meant if name in names.handles for one in (names.handles[name], *names.others.get(name, ()))
-    }
+    return names.any_under(meant)

@@ -10,7 +10,8 @@ file is JSON and contains no secrets:
 
 A record has one handle per copy, and `copies/Observation/9` is the handle that excludes future copies. The optional
 "lasting" list describes the records that span several months, and the handle `lasting` is the key for the marks that
-exclude future records of that kind (see `multi_month.py`).
+exclude future records of that kind (see `multi_month.py`). `files/DocumentReference/4` has the handles of the records
+that hold that document's files.
 """
 
 import json
@@ -30,6 +31,7 @@ from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.json_text import read_json
+from p2pledger.records.attached_files import AttachedFiles, records_of_files
 from p2pledger.records.manifest import (
     LASTING,
     Manifest,
@@ -45,6 +47,7 @@ from p2pledger.wallet.keyring import Custodian
 
 SEVERAL = "several/"
 """The prefix that marks a FHIR reference as ambiguous, because several source servers use it for different things."""
+FILES = "files/"
 _EVERYWHERE = re.compile(r"/[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
 """Matches a UUID, which identifies the same thing on every server."""
 _FORMAT = "p2pledger/names/1"
@@ -86,6 +89,10 @@ class Names:
     def every(self, kind: str, name: str, element: str) -> tuple[bytes, ...]:
         """Return all handles for a label, class, record, author or encounter. Raises like `handle`."""
         return (self.handle(kind, name, element), *self.others.get(f"{kind}/{name}", ()))
+
+    def any_under(self, keys: Iterable[str]) -> set[bytes]:
+        """Return all handles under those of these keys that exist."""
+        return {one for key in keys if key in self.handles for one in (self.handles[key], *self.others.get(key, ()))}
 
     def labels(self, codes: Iterable[str], element: str, *, is_denied: bool) -> tuple[bytes, ...]:
         """Return the handles that a consent needs to permit or deny these labels. Raises like `handle`."""
@@ -160,6 +167,26 @@ def names_of(
     found[LASTING] = [handle("author", LASTING)]
     others = {name: tuple(more) for name, (_, *more) in found.items() if more}
     return Names({}, {name: first for name, (first, *_) in found.items()}, others, tuple(lasting))
+
+
+def with_files(names: Names, custodian: Custodian, manifests: Sequence[Manifest], files: AttachedFiles) -> Names:
+    """Add the handles of each record's files, so that a consent that names the record covers its content too."""
+    lineage, holding = Lineage(manifests), records_of_files(manifests)
+    found = defaultdict[str, set[bytes]](set)
+    for manifest in manifests:
+        for entry in manifest.entries:
+            for file in files.get(manifest.ref(entry.index), ()) if entry.fhir_id is not None else ():
+                firsts = map(lineage.first, holding.get(file, ()))
+                found[f"{FILES}{entry.resource_type}/{entry.fhir_id}"] |= {
+                    record_handle(one.batch_id, one.index) for one in firsts
+                }
+                found[copies_name(f"{FILES}{entry.resource_type}/{entry.fhir_id}")].add(
+                    custodian.handle(manifest.pid, "author", copies_name(f"Binary/{file}"))
+                )
+    listed = {name: sorted(handles) for name, handles in found.items() if handles}
+    others = {name: tuple(more) for name, (_, *more) in listed.items() if more}
+    handles = {name: first for name, (first, *_) in listed.items()}
+    return replace(names, handles={**names.handles, **handles}, others={**names.others, **others})
 
 
 def data_of(read: PcfConsent) -> list[NamedReference]:

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
-import { textOf } from '../src/clinical/attachments'
+import { attachmentsOf, fileRecordsOf, textOf } from '../src/clinical/attachments'
 import { readCda } from '../src/clinical/cda'
+import type { Entry } from '../src/clinical/entries'
 
 const HEADER = `<title>Discharge letter</title><effectiveTime value="20240305101500+0100"/>
   <recordTarget><patientRole><patient><name><given>Ann</given><family>Example</family></name>
@@ -46,6 +47,24 @@ test('an unstructured document gives its file, and does not count as examined', 
 test('other XML is not a CDA document, and entities are not expanded', () => {
   expect(readCda('<letter/>', '')).toBeNull()
   expect(() => readCda(`<!DOCTYPE a [<!ENTITY b "c">]>${documentOf('&b;')}`, '')).toThrow(/entity/i)
+})
+
+test('UTF-16 is recognised without a byte order mark', () => {
+  expect(textOf({ mediaType: 'text/xml', data: Uint8Array.of(0, 0x3c, 1, 0x42) })).toBe('<ł')
+})
+
+test('a large file in a vault is put together from its parts, which are erased with its document', async () => {
+  const part = (id: string) => ({ url: 'urn:p2pledger:file-part', valueReference: { reference: `Binary/${id}` } })
+  const binary = { resourceType: 'Binary', contentType: 'text/plain', _data: { extension: [part('f.0'), part('f.1')] } }
+  const held = new Map(Object.entries({ f: JSON.stringify(binary), 'f.0': 'first ', 'f.1': 'second' }))
+  const fetch = (key: string) =>
+    held.has(key) ? { key, mediaType: 'application/fhir+json', data: new TextEncoder().encode(held.get(key)) } : null
+  const resource = { resourceType: 'DocumentReference', content: [{ attachment: { url: 'Binary/f' } }] }
+  const entry = { resource, record: {}, source: { binary: fetch } } as unknown as Entry
+  expect(textOf((await attachmentsOf(entry)[0]!.open())!)).toBe('first second')
+  expect((await fileRecordsOf(entry)).map((one) => one.key)).toEqual(['f', 'f.0', 'f.1'])
+  held.delete('f.1')
+  expect(await attachmentsOf(entry)[0]!.open()).toBeNull()
 })
 
 test('text is decoded as its XML declaration says', () => {

@@ -194,7 +194,8 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
     from p2pledger.custodian.daemon import own_store
     from p2pledger.health.records.versions import RecordSupersede
     from p2pledger.node.home.home import write_new
-    from p2pledger.records.consent_names import names_of, with_upstream
+    from p2pledger.records.attached_files import attached_files
+    from p2pledger.records.consent_names import names_of, with_files, with_upstream
     from p2pledger.records.multi_month import lasting
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Custodian
@@ -210,6 +211,7 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
     with progress_bar("reading") as report:
         found = list(lasting(vault, manifests, report))
     in_vault = names_of(custodian, pid, manifests, found, tells_reasons=tells_reasons)
+    in_vault = with_files(in_vault, custodian, manifests, attached_files(vault, manifests))
     text = with_upstream(in_vault, custodian, pid, upstream).dump()
     if target is None:
         click.echo(text, nl=False)

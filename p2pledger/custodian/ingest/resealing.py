@@ -177,7 +177,7 @@ def _sealed_anew(
 class _BatchMetadata:
     """What a batch's manifest records in addition to its entries."""
 
-    names: frozenset[str]
+    names: Mapping[str, HandleName]
     sources: Mapping[int, str]
     lasting: Mapping[int, Mapping[int, bytes]]
     links: Mapping[int, Mapping[str, str]]
@@ -185,7 +185,7 @@ class _BatchMetadata:
     @staticmethod
     def of(batch: Manifest) -> "_BatchMetadata":
         """Extract these facts once, since a manifest can be long."""
-        return _BatchMetadata(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting, batch.links)
+        return _BatchMetadata({one.name: one for one in batch.handles}, batch.sources, batch.lasting, batch.links)
 
 
 def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _BatchMetadata) -> None:
@@ -198,7 +198,7 @@ def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _Batc
     if entry.encounter is not None:
         handles.add("encounter", encounter_name(entry.encounter))
     if copies_of(entry) in before.names:
-        handles.add("author", copies_of(entry))
+        handles.put(before.names[copies_of(entry)])  # A file may have the handle of its document.
     for link in before.links.get(one.entry.index, {}).items():
         handles.add("author", link_name(entry.index, *link))
     revision = revision_name(entry.index, one.ref, "relabelled")

@@ -16,6 +16,7 @@ from functools import cache, partial
 
 from p2pledger.client.encryption import new_key
 from p2pledger.client.plurals import counted
+from p2pledger.custodian.ingest.file_owners import FileOwners
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, LeftOutCount, OnLeftOut
 from p2pledger.fhir.bundle_links import LinkTarget
@@ -27,7 +28,7 @@ from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.resources import organisation_references
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, bundle_resources, read_whole
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, attached_to, subjects_inside
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
@@ -364,10 +365,10 @@ def prepare_part(
     entries, sources = list[ManifestEntry](), list[str]()
     objects: dict[bytes, bytes] = {}
     taken = [(place, None) for place in range(len(items))] if part.taken is None else part.taken
-    documents = cache(partial(_documents, items))
+    owners = FileOwners(part.chart or items)
     for index, (place, earlier) in enumerate(taken):
         item = items[place]
-        name, filed = origin.known_by(item, patient.pid), _filed_as(item, documents)
+        name, filed = origin.known_by(item, patient.pid), owners.filed_as(item)
         encounter = part.origins.encounter(
             {**filed.resource, "id": name} if is_server_id(name) else filed.resource, stays
         )
@@ -377,6 +378,7 @@ def prepare_part(
         for kind, named in about.named():
             handles.add(kind, named)
         _mark(handles, index, about, origin)
+        _mark_file(handles, about, owners.of(item), origin)
         _link(handles, index, part.origins.links.of(item.resource), origin)
         if earlier is not None:
             handles.put(HandleName(earlier.batch_id, "author", revision_name(index, earlier, part.change)))
@@ -401,30 +403,6 @@ def prepare_part(
     return PreparedBatch(
         batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects, unjudged
     )
-
-
-def _documents(items: Sequence[ExtractedResource]) -> dict[str, Callable[[], ExtractedResource]]:
-    """Return a function that loads each DocumentReference, by the references that can name it."""
-    found = ((place, one) for place, one in enumerate(items) if one.resource_type == "DocumentReference")
-    return {
-        name: partial(items.__getitem__, place)
-        for place, one in found
-        for name in (f"DocumentReference/{one.resource.get('id')}", one.full_url)
-        if name
-    }
-
-
-def _filed_as(
-    item: ExtractedResource, documents: Callable[[], Mapping[str, Callable[[], ExtractedResource]]]
-) -> ExtractedResource:
-    """Return the record that gives this one its class, date, authors and encounter.
-
-    A Binary has none of these, so it takes those of the document that its `securityContext` names. A consent that
-    excludes the document's visit or year then excludes its file too.
-    """
-    context = next(attached_to(item.resource), None) if item.resource_type == "Binary" else None
-    load = None if context is None else documents().get(context)
-    return item if load is None else load()
 
 
 class Handles:
@@ -457,6 +435,14 @@ def _mark(handles: Handles, index: int, about: "_Facts", origin: IngestContext) 
     if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
         handles.add("author", copies)
     mark_lasting(handles, index, (about.month, about.last_month), origin)
+
+
+def _mark_file(handles: Handles, about: "_Facts", owners: Iterable[ExtractedResource], origin: IngestContext) -> None:
+    """Give a new file of an excluded record the handle of that record's copies."""
+    for owner in owners:
+        copies = copies_name(f"{owner.resource_type}/{origin.known_by(owner, handles.pid)}")
+        if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
+            handles.add("author", copies_name(f"Binary/{about.resource_id}"), made_from=copies)
 
 
 def _link(handles: Handles, index: int, links: Sequence[tuple[str, LinkTarget]], origin: IngestContext) -> None:

@@ -70,7 +70,7 @@ def _is_in(window: RecordWindow, record: AllowedRecord) -> bool:
         and (not window.types or record.resource_type in window.types)
         and window.resource_id in (None, record.resource_id)
         # A file that is filed with its document is opened from there, and is no entry of its own.
-        and (bool(window.types) or (record.resource_class, record.resource_type) != ("document", "Binary"))
+        and (bool(window.types) or record.resource_type != "Binary" or record.resource_class == "other")
     )
 
 

@@ -32,8 +32,9 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16, Millis, Nonce
+from p2pledger.records.attached_files import attached_files
 from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
-from p2pledger.records.consent_names import Names, data_of, names_of, with_upstream
+from p2pledger.records.consent_names import Names, data_of, names_of, with_files, with_upstream
 from p2pledger.records.multi_month import lasting
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import PROPOSALS_MAX, ProposeConsent, ProposedConsent
@@ -179,7 +180,9 @@ class Proposals:
         def look() -> Names:
             manifests = list(self.vault.chart(pid))
             found = list(lasting(self.vault, manifests)) if has_times else []
-            return names_of(self.custodian, pid, manifests, found, tells_reasons=tells_reasons)
+            names = names_of(self.custodian, pid, manifests, found, tells_reasons=tells_reasons)
+            files = attached_files(self.vault, manifests) if data_of(read) else {}
+            return with_files(names, self.custodian, manifests, files)
 
         names = await trio.to_thread.run_sync(look)
         readers = {one.reference: one.kind for one in _actors(read)}

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 import trio
 
+from p2pledger.fhir.attachments import REPORTS, WITH_FILES
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
@@ -22,13 +23,6 @@ from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import separate_account
 
-_REPORTS = frozenset({"DocumentReference", "DiagnosticReport", "Media"})
-"""The types that usually have files. No file is served unless the gateway may search them."""
-_WITH_ATTACHMENTS = _REPORTS | {
-    *("BodyStructure", "Claim", "ClaimResponse", "Communication", "CommunicationRequest", "DocumentManifest"),
-    *("ExplanationOfBenefit", "Patient", "Person", "QuestionnaireResponse", "RelatedPerson", "Task"),
-}
-"""The chart types that R4 gives an element for files. All of a patient's records of these types are looked at."""
 _SEARCHES_AT_ONCE = 4
 _UNCHECKED = Fault(
     502,
@@ -61,7 +55,7 @@ class FileSearch:
     binary: ExtractedResource
     """The `item` of a `BinaryFile`."""
     listed_max: int
-    """How many records of any other type are looked at. They can point to a file in an extension or a reference."""
+    """How many records of a type without an element for files are looked at. An extension can point to one."""
 
     async def records(
         self,
@@ -130,7 +124,7 @@ class FileSearch:
                     await self._list(kind, patient, found)
                 except RequestError as failure:
                     is_refused = failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM)
-                    if is_refused and kind in _REPORTS:
+                    if is_refused and kind in REPORTS:
                         failures.append(RequestError(_UNCHECKED, f"let the gateway search {kind} by patient"))
                     elif not is_refused and failure.fault is not NOT_FOUND:
                         failures.append(failure)
@@ -142,7 +136,7 @@ class FileSearch:
 
     async def _list(self, kind: str, patient: str, found: list[ExtractedResource]) -> None:
         """Add a patient's records of one type that point to the file. Only one page is in memory at a time."""
-        left = math.inf if kind in _WITH_ATTACHMENTS else self.listed_max
+        left = math.inf if kind in WITH_FILES else self.listed_max
         with separate_account():
             page: ResultPage | None = await self.upstream.first_page((kind,), [patient_filter(kind, patient)])
         while page is not None:

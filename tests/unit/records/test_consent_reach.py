@@ -25,9 +25,10 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Height
+from p2pledger.records.attached_files import attached_files
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent, grant_of_document
-from p2pledger.records.consent_names import Names, names_of
+from p2pledger.records.consent_names import Names, names_of, with_files
 from p2pledger.records.manifest import HandleName, Manifest
 from p2pledger.records.multi_month import lasting
 from p2pledger.records.reader import ask_for
@@ -54,9 +55,10 @@ class Chart:
         self._held, self.vault = held, Vault(MemoryStore(), CUSTODIAN.box)
         self._tells_reasons = tells_reasons
         self.manifests = [self._taken_in(resources) for resources in files]
-        self.names: Names = names_of(
+        names = names_of(
             CUSTODIAN, PID, self.manifests, lasting(self.vault, self.manifests), tells_reasons=tells_reasons
         )
+        self.names: Names = with_files(names, CUSTODIAN, self.manifests, attached_files(self.vault, self.manifests))
 
     def _taken_in(self, resources: list[dict[str, Any]]) -> Manifest:
         people = [{"resourceType": "Patient", "id": "ann"}, *resources]

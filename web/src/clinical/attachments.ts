@@ -1,9 +1,9 @@
 /** Find the readable contents of a record: its attachments, its narrative, or the file itself. */
 
-import { type Bytes, utf8 } from '../core/bytes'
+import { type Bytes, joined, utf8 } from '../core/bytes'
 import { type Entry, idOf, resourceOf } from './entries'
 import { type Json, listOf } from './fhir'
-import { isExternal } from './source'
+import { type Source, type SourceRecord, isExternal } from './source'
 
 /** `isNarrative` marks the text of a record, which is not a file. */
 export interface Content { mediaType: string; data: Bytes; isNarrative?: boolean }
@@ -18,13 +18,46 @@ function decoded({ contentType, data }: Json): Content {
   return { mediaType: String(contentType ?? 'application/octet-stream').toLowerCase(), data: new Uint8Array(text.length).map((_, at) => text.charCodeAt(at)) }
 }
 
-async function fetched({ resource, source, record: referrer }: Entry & { resource: Json }, attachment: Json): Promise<Content | null> {
+/** Fetch the Binary that an attachment points to, unless that is on another server. */
+async function binaryAt({ source, record }: Entry, attachment: Json): Promise<SourceRecord | null> {
+  const url = String(attachment.url ?? '')
+  const name = record.stored?.origin?.links.get(url) ?? url
+  return !isExternal(url, record) && /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(name) ? source.binary(idOf(name)) : null
+}
+
+/** Fetch the parts in which a vault keeps a large file (p2pledger/fhir/file_contents.py). Null stands for a missing one. */
+async function partsOf(source: Source, binary: Json): Promise<(SourceRecord | null)[]> {
+  const parts: (SourceRecord | null)[] = []
+  for (const one of listOf(binary?._data?.extension)) {
+    if (one.url === 'urn:p2pledger:file-part') parts.push(await source.binary(idOf(one.valueReference.reference)))
+  }
+  return parts
+}
+
+async function fetched(entry: Entry & { resource: Json }, attachment: Json): Promise<Content | null> {
   if (attachment.data) return decoded(attachment)
   const url = String(attachment.url ?? '')
-  if (isExternal(url, referrer)) return null
-  const record = /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(url) ? await source.binary(idOf(url)) : null
-  const binary = url.startsWith('#') ? listOf(resource.contained).find((one) => one.id === idOf(url)) : record && resourceOf(record)
-  return binary?.data ? decoded({ ...attachment, ...binary }) : null
+  const record = await binaryAt(entry, attachment)
+  const binary: Json = url.startsWith('#') ? listOf(entry.resource.contained).find((one) => one.id === idOf(url)) : record && resourceOf(record)
+  if (binary?.data) return decoded({ ...attachment, ...binary })
+  const parts = await partsOf(entry.source, binary)
+  if (!parts.length || !parts.every((one) => one !== null)) return null
+  return { ...decoded({ ...attachment, ...binary, data: '' }), data: joined(parts.map((one) => one.data)) }
+}
+
+function attachedTo(resource: Json): Json[] {
+  const parts = resource.resourceType === 'Binary' ? [resource] : [...listOf(resource.content), ...listOf(resource.presentedForm)]
+  return parts.map((one) => one?.attachment ?? one).filter((one) => one?.data || one?.url)
+}
+
+/** Fetch the records that hold an entry's files. They are no entries of their own, so they are erased with it. */
+export async function fileRecordsOf(entry: Entry): Promise<SourceRecord[]> {
+  const found: (SourceRecord | null)[] = []
+  for (const attachment of entry.resource ? attachedTo(entry.resource) : []) {
+    const record = await binaryAt(entry, attachment)
+    if (record) found.push(record, ...(await partsOf(entry.source, resourceOf(record))))
+  }
+  return found.filter((one) => one !== null)
 }
 
 function narrativesOf(part: Json, title = ''): Attachment[] {
@@ -35,15 +68,17 @@ function narrativesOf(part: Json, title = ''): Attachment[] {
 export function attachmentsOf(entry: Entry): Attachment[] {
   const { resource, record }: { resource: Json; record: Content } = entry
   if (!resource) return [{ title: '', open: async () => record }]
-  const parts = resource.resourceType === 'Binary' ? [resource] : [...listOf(resource.content), ...listOf(resource.presentedForm)]
-  const attached = parts.map((one) => one?.attachment ?? one).filter((one) => one?.data || one?.url)
+  const attached = attachedTo(resource)
   if (!attached.length) return entry.section === 'letters' ? narrativesOf(resource) : []
   return attached.map((one) => ({ title: attached.length > 1 ? (one.title ?? '') : '', open: () => fetched(entry, one) }))
 }
 
+const BY_FIRST_BYTES: [string[], string][] = [[['\xff\xfe', '<\0'], 'utf-16le'], [['\xfe\xff', '\0<'], 'utf-16be'], [['\xef\xbb\xbf'], 'utf-8']]
+
 /** Decode text in its declared character set. Hospital systems often send Windows-1252 without saying so. */
 export function textOf({ mediaType, data }: Content): string {
-  const marked = data[0] === 0xff && data[1] === 0xfe ? 'utf-16le' : data[0] === 0xfe && data[1] === 0xff ? 'utf-16be' : undefined
+  const start = String.fromCharCode(...data.subarray(0, 3))
+  const marked = BY_FIRST_BYTES.find(([signs]) => signs.some((one) => start.startsWith(one)))?.[1]
   const declared = /^\s*<\?xml[^>]* encoding=["'](?!utf-16)([\w-]+)/i.exec(String.fromCharCode(...data.subarray(0, 200)))?.[1]
   try {
     return new TextDecoder(marked ?? /charset="?([\w-]+)/.exec(mediaType)?.[1] ?? declared ?? 'utf-8', { fatal: true }).decode(data)

@@ -1,6 +1,7 @@
 <!-- The clinical summary of an unlocked wallet. Hospitals that are found later join it by themselves. -->
 <script lang="ts">
   import { onDestroy, untrack } from 'svelte'
+  import { fileRecordsOf } from '../clinical/attachments'
   import { Chart } from '../clinical/chart.svelte'
   import { type Entry } from '../clinical/entries'
   import { noteTextOf } from '../clinical/patient-notes'
@@ -47,7 +48,9 @@
 
   async function eraseMarked() {
     for (const [source, entries] of Map.groupBy(marked, (one) => one.source)) {
-      await erase(owners.get(source)!, entries.map((one) => one.record.stored!))
+      const files = (await Promise.all(entries.map(fileRecordsOf))).flat()
+      const records = [...new Map([...entries.map((one) => one.record), ...files].flatMap((one) => (one.stored ? [[one.key, one.stored] as const] : []))).values()]
+      for (let at = 0; at < records.length; at += ERASED_MAX) await erase(owners.get(source)!, records.slice(at, at + ERASED_MAX))
       marked = marked.filter((one) => one.source !== source)
     }
     hasAsked = true

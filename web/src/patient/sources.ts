@@ -57,7 +57,7 @@ class VaultSource implements Source {
     const chart = await this.open()
     const priorities = await this.prioritise()
     // A file that is filed with its document is opened from there, and is no entry of its own.
-    const newestFirst = chart.listed.filter((one) => one.type !== 'Binary' || one.resourceClass !== 'document').toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
+    const newestFirst = chart.listed.filter((one) => one.type !== 'Binary' || one.resourceClass === 'other').toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
     const left = Map.groupBy(newestFirst, (one) => sectionOf(one.resourceClass, one.type))
     for (const section of SECTIONS.filter((one) => SELECTORS[one].priority)) {
       const keys = priorities?.[section as 'alerts' | 'latest']

@@ -1,0 +1,75 @@
+"""What a patient decides about a record in a vault holds for its files, also for a reader who uses no gateway."""
+
+import json
+
+import pytest
+
+from p2pledger.custodian.erasure import further_copies
+from p2pledger.custodian.ingest.seal import prepare_bundle
+from p2pledger.records.attached_files import attached_files
+from p2pledger.records.vault import Vault
+from tests.consents import ANN, data, deny, permit
+from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
+from tests.unit.records.test_consent_reach import PID, Chart
+
+LETTER = data("instance", "DocumentReference/letter")
+
+
+def file(name):
+    return {"resourceType": "Binary", "id": name, "contentType": "text/plain", "data": "d2VsbA=="}
+
+
+def letter(name, *urls):
+    content = [{"attachment": {"url": one}} for one in urls]
+    about = {"subject": {"reference": ANN}, "date": "2022-03-05T10:00:00Z"}
+    return {"resourceType": "DocumentReference", "id": name, "content": content, **about}
+
+
+@pytest.fixture(scope="module")
+def chart():
+    report = {"resourceType": "DiagnosticReport", "id": "report", "subject": {"reference": ANN}}
+    report |= {"effectiveDateTime": "2021-07-01", "presentedForm": [{"url": "Binary/shared"}, {"url": "Binary/pdf"}]}
+    own = letter("letter", "https://berg.example/fhir/Binary/own/_history/2", "Binary/shared", "Binary/late")
+    return Chart([own, report, *map(file, ("own", "shared", "pdf"))], [file("unrelated")])
+
+
+def opened(chart, provision):
+    return {name for name in ("own", "shared", "pdf", "unrelated") if chart.opens(provision, f"Binary/{name}")}
+
+
+def test_excluding_a_record_excludes_its_files(chart):
+    assert opened(chart, permit(deny(**LETTER))) == {"pdf", "unrelated"}
+    assert opened(chart, permit(deny(**data("instance", "DiagnosticReport/report")))) == {"own", "unrelated"}
+
+
+def test_permitting_a_record_permits_the_files_that_no_other_record_has(chart):
+    assert opened(chart, permit(**LETTER)) == {"own"}
+
+
+def test_excluding_a_period_excludes_the_files_of_its_records(chart):
+    assert opened(chart, permit(deny(dataPeriod={"start": "2021-01-01", "end": "2022-12-31"}))) == {"unrelated"}
+
+
+@pytest.mark.parametrize(
+    ("arriving", "name"), [([letter("letter", "Binary/new"), file("new")], "new"), ([file("late")], "late")]
+)
+def test_a_file_that_arrives_after_the_exclusion_is_excluded(chart, arriving, name):
+    granted = chart.granted(permit(deny(**LETTER)))
+    later = Chart([*arriving, file("other")], held=[granted])
+    assert [later.decided(granted, *later.found(f"Binary/{one}")) for one in (name, "other")] == [False, True]
+
+
+def test_a_file_is_found_by_its_place_in_a_bundle(tmp_path):
+    url = "urn:uuid:00000000-0000-4000-8000-000000000001"
+    entries = [{"resource": letter("letter", url)}, {"fullUrl": url, "resource": file("scan")}]
+    bundle = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+    made, vault = prepare_bundle(bundle, ORIGIN, PATIENT), Vault(tmp_path / "vault", CUSTODIAN.box)
+    vault.put_batch(made.manifest.batch_id, made.sealed_manifest, made.objects)
+    assert attached_files(vault, [made.manifest]) == {made.manifest.ref(0): {"scan"}}
+
+
+def test_the_files_of_an_erased_record_count_as_remaining_copies(chart):
+    refs = [
+        one.ref for name in ("DocumentReference/letter", "Binary/own", "Binary/shared") for one in chart.found(name)
+    ]
+    assert further_copies(chart.vault, PID, refs[:1]) == refs[1:]
