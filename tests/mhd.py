@@ -49,6 +49,10 @@ def provide(data, media_type="text/xml", patient="ann", name="1", **document):
     }
 
 
+def order_number(value):
+    return {"system": "urn:oid:2.999.3", "value": value}
+
+
 def locations(answer):
     """Return the `Type/id` of each entry of a transaction-response."""
     assert answer.status_code == 200, answer.text

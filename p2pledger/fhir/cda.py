@@ -1,25 +1,21 @@
 """Read what labelling and filing need from an HL7 CDA document: its header, confidentiality codes and coded entries.
 
-The XML is streamed through expat, so a document of any size takes little memory. A document type declaration is
-refused, and with it every entity and external reference. As in a FHIR resource (`concepts`), narrative text and the
-descriptions of people are not read. `file_contents` turns the result into labels.
+The XML is streamed (`xml_text`), so a document of any size takes little memory. As in a FHIR resource (`concepts`),
+narrative text and the descriptions of people are not read. `file_contents` turns the result into labels.
 """
 
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from xml.parsers import expat
+from itertools import chain
 
 from p2pledger.fhir.code_tables import ICD_10
 from p2pledger.fhir.concepts import Concept
+from p2pledger.fhir.xml_text import check_size, parse_xml
 from p2pledger.primitives.errors import InvalidInput
 
-DEPTH_MAX, ELEMENTS_MAX = 256, 2_000_000
-"""HL7's samples have about 15 elements to the kilobyte, so this allows some 100 MB of entries."""
 _NAME_MAX = 300
 _HEAD_BYTES = 64 * 1024
-_TAG_BYTES_MAX = 4 * 1024 * 1024
-"""The longest tag or comment. expat parses an unfinished one again with every chunk."""
 _ROOT = "ClinicalDocument"
 _CONFIDENTIALITY, _ACT_CODE = "urn:oid:2.16.840.1.113883.5.25", "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _HL7_VOCABULARY = "urn:oid:2.16.840.1.113883.5."
@@ -71,11 +67,6 @@ class ClinicalDocument:
     """Whether its whole body is a file, so that only its header has codes."""
 
 
-def looks_like_xml(start: bytes) -> bool:
-    """Return whether a file with these first bytes could be XML, in UTF-8 or UTF-16."""
-    return start[:1024].lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n").startswith(b"<")
-
-
 def names_cda_root(start: bytes) -> bool:
     """Return whether the first bytes of a file have the start tag of a CDA document."""
     return re.search(rb"<(?:[\w.-]+:)?ClinicalDocument\b", start[:_HEAD_BYTES].replace(b"\0", b"")) is not None
@@ -86,30 +77,15 @@ def read_cda(chunks: Iterable[bytes], *, is_whole: bool = True) -> ClinicalDocum
 
     Raises InvalidInput if the file is meant to be a CDA document, but cannot be read as far as it is given.
     """
-    reader, parser, head, fed = _Reader(), expat.ParserCreate(namespace_separator=" "), b"", 0
-    parser.buffer_text = True
-    parser.StartElementHandler, parser.EndElementHandler = reader.start, reader.end
-    parser.CharacterDataHandler, parser.StartDoctypeDeclHandler = reader.text, _refuse_doctype
+    reader, rest = _Reader(), iter(chunks)
+    start = next(rest, b"")
     try:
-        for chunk in chunks:
-            head += chunk[: _HEAD_BYTES - len(head)]
-            # Senders often put a line break before the XML declaration, which is an error in XML.
-            data = chunk if fed or chunk[1:2] == b"\0" else chunk.lstrip()
-            parser.Parse(data, False)
-            fed += len(data)
-            if fed - parser.CurrentByteIndex > _TAG_BYTES_MAX:
-                raise InvalidInput(f"it has a tag or comment of more than {_TAG_BYTES_MAX} bytes")
-        parser.Parse(b"", is_whole)
-    except (expat.ExpatError, InvalidInput, ValueError, LookupError) as error:  # The last two: an unknown encoding.
-        if reader.is_cda or names_cda_root(head):
-            reason = str(error) if isinstance(error, expat.ExpatError | InvalidInput) else "its encoding is unknown"
-            raise InvalidInput(f"the CDA document cannot be read: {reason}") from error
+        parse_xml(chain([start], rest), reader, is_whole=is_whole)
+    except InvalidInput as error:
+        if reader.is_cda or names_cda_root(start):
+            raise InvalidInput(f"the CDA document cannot be read: {error}") from error
         return None
     return reader.finish() if reader.is_cda else None
-
-
-def _refuse_doctype(*_: object) -> None:
-    raise InvalidInput("it has a document type declaration, which is not allowed")
 
 
 @dataclass(slots=True)
@@ -150,8 +126,7 @@ class _Reader:
     def start(self, qualified: str, attributes: Mapping[str, str]) -> None:
         name, parent = qualified.rpartition(" ")[2], self._open[-1]
         self._count += 1
-        if len(self._open) > DEPTH_MAX or self._count > ELEMENTS_MAX:
-            raise InvalidInput(f"it has more than {DEPTH_MAX} levels or {ELEMENTS_MAX:,} elements")
+        check_size(len(self._open), self._count)
         element = _Element(
             name,
             is_inside=parent.is_inside or name == _ROOT,
@@ -203,6 +178,8 @@ class _Reader:
         elif element.code is not None:
             if name == "translation":
                 element.code.codings.append(_coding(attributes))
+            elif (name, parent.name) == ("value", "qualifier"):  # "History of", say, which is qualified by the disease.
+                self._keep_code(_Code([_coding(attributes)]), has_names=not element.is_reaction)
             elif name == "reference":
                 element.code.reference = attributes.get("value", "").removeprefix("#")
         elif name in ("code", "value") or "codeSystem" in attributes:

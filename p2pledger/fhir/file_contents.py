@@ -9,17 +9,20 @@ and carries the findings in an extension (`with_findings`).
 
 import binascii
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
 
-from p2pledger.fhir.cda import ClinicalDocument, looks_like_xml, read_cda
+from p2pledger.fhir.cda import ClinicalDocument, names_cda_root, read_cda
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.concepts import Concept, concepts
 from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.fhir.xml_documents import FHIR_NAMESPACE, read_xml_resource
+from p2pledger.fhir.xml_text import looks_like_xml
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 
@@ -27,6 +30,10 @@ _FINDINGS, _PART = "urn:p2pledger:file-findings", "urn:p2pledger:file-part"
 _ATTACHMENTS = ("attachment", "Attachment", "content", "presentedForm")
 """The ends of the names of the elements that hold a file. A portrait in `photo` says nothing about care."""
 _CONFIDENTIALITY = coding_of("R")["system"]
+_FHIR_ROOT = re.compile(
+    rb"""<(?:\w+:)?[A-Z]\w+\s[^<>]*?xmlns(?::\w+)?\s*=\s*["']%s["']""" % re.escape(FHIR_NAMESPACE.encode())
+)
+_ROOT_BYTES = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +65,11 @@ def examine(chunks: Iterable[bytes]) -> Findings:
     rest = iter(chunks)
     start = next(rest, b"")
     try:
+        if _looks_like_fhir(start):
+            return _of_fhir(chain([start], rest))
         if looks_like_xml(start):
             document = read_cda(chain([start], rest))
             return Findings() if document is None else Findings.of_cda(document)
-        if _looks_like_fhir(start):
-            return _of_fhir(chain([start], rest))
     except InvalidInput as error:
         return Findings.of_unreadable(str(error))
     return Findings()
@@ -70,8 +77,10 @@ def examine(chunks: Iterable[bytes]) -> Findings:
 
 def examine_start(start: bytes) -> Findings | None:
     """Examine the first chunk of a file. Return None if the rest may have further codes."""
+    if _looks_like_fhir(start):
+        return None
     if not looks_like_xml(start):
-        return None if _looks_like_fhir(start) else Findings()
+        return Findings()
     try:
         document = read_cda([start], is_whole=False)
     except InvalidInput as error:
@@ -80,11 +89,15 @@ def examine_start(start: bytes) -> Findings | None:
 
 
 def _looks_like_fhir(start: bytes) -> bool:
-    return start[:1024].lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"{") and b'"resourceType"' in start
+    """Return whether a file with these first bytes is a FHIR resource, in JSON or XML and in any encoding."""
+    if looks_like_xml(start):
+        return not names_cda_root(start) and _FHIR_ROOT.search(start[:_ROOT_BYTES].replace(b"\0", b"")) is not None
+    is_object = start[:1024].lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n").startswith(b"{")
+    return is_object and b'"resourceType"' in start.replace(b"\0", b"")
 
 
 def may_be_examined(media_type: object) -> bool:
-    """Return whether a file of this stated type is worth downloading for its labels."""
+    """Return whether this stated type is that of a file with codes, or says nothing."""
     stated = media_type.partition(";")[0].lower() if isinstance(media_type, str) else ""
     return not stated or any(word in stated for word in ("xml", "json", "cda", "hl7", "octet-stream"))
 
@@ -158,11 +171,13 @@ def _of_fhir(chunks: Iterable[bytes]) -> Findings:
         if len(data) > limits.FHIR_RESOURCE_BYTES_MAX:
             raise InvalidInput(f"the FHIR document is longer than {limits.FHIR_RESOURCE_BYTES_MAX} bytes")
     try:
-        document = json.loads(data)
+        document = read_xml_resource(bytes(data)) if looks_like_xml(bytes(data[:1024])) else json.loads(data)
         inner = [*_in_resource(document)]
         parts = [document, *(one.coded for one in inner)]
         bare = (Concept(((system, code, ""),)) for system, code in codings(parts))
         coded = _coded(_marks(parts), dict.fromkeys(chain(*map(concepts, parts), bare)))
+    except InvalidInput as error:
+        raise InvalidInput(f"the FHIR document cannot be read: {error}") from error
     except (ValueError, RecursionError) as error:
         raise InvalidInput("the FHIR document is not valid JSON") from error
     return Findings(coded, is_examined=all(one.is_examined for one in inner))

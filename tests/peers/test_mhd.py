@@ -1,7 +1,6 @@
 """IHE MHD's transactions work in front of HAPI's JPA server and on a vault, and HAPI's validator accepts the answers.
 
-IHE's profiles are not in a registry that the tests can use. So the validator checks base R4, and the test itself what
-the profiles add to these responses.
+The validator checks base R4, and the test itself what IHE's profiles add to these responses.
 """
 
 import json

@@ -16,7 +16,7 @@ from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import batch_reply, failed_read_reply, transaction_reply
-from p2pledger.gateway.api.responses.files import stored_file_reply
+from p2pledger.gateway.api.responses.files import outcomes_of, stored_file_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, own_resource_reply
 from p2pledger.gateway.api.responses.writes import WriteReply, deleted_reply, waiting_reply
@@ -136,14 +136,15 @@ class WriteRoutes:
             if upload.long_files:
                 raise RequestError(TOO_LARGE_FOR_A_BATCH)
             return batch_reply(await self.batches.answer(request, SentBundle.parse(upload.data).entry))
-        sent = await submission(upload.data, upload.long_files, upload.scratch)
+        bases = [*filter(None, (self.reads.urls.base, self.reads.urls.upstream, self.reads.directory.people))]
+        sent = await submission(upload.data, upload.long_files, upload.scratch, bases)
         entries, writes = split_transaction(sent.data)
         stored = () if writes is None else await self.records.transact(query, writes, sent.files)
         read = await self.batches.answer(request, [one for one in entries if one.request.is_read])
         # Writes cannot be undone, so after them a read that fails does so in its own entry.
         if writes is None and (failed := [one for one in read if one.status_code >= 400]):
             return failed_read_reply(failed[0])
-        return transaction_reply(_in_order(entries, stored, read)[: len(entries) - sent.added], sent.unexamined)
+        return transaction_reply(_in_order(entries, stored, read)[: len(entries) - sent.added], outcomes_of(sent))
 
     async def _write_consent(self, method: Method, request: Request, identifier: str | None) -> HttpReply:
         _refuse_headers(request, "If-None-Exist")

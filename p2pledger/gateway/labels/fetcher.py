@@ -128,27 +128,31 @@ class Fetcher:
         return await self._request(partial(search, (kind,), [("_id", ",".join(ids)), *more]))
 
     async def _find_files(self, pointing: Sequence[ExtractedResource], ids: Sequence[str]) -> None:
-        """Search for files without their data, and download those whose stated types may have codes.
+        """Search for files without their data, and download as much of each as its labels depend on.
 
-        If the server cannot search for files, the others are not looked at. That happens when somebody opens them.
+        Every file is looked at, because one that is called a PDF may be a CDA document.
         """
         found = await self._search_by_id("Binary", ids, ("_summary", "true"))
         summaries = {} if isinstance(found, Fault) else {key_of(item): item for item in found}
         reads_all = self._reads_files or (found is not SEARCH_REFUSED and found is not NOT_FOUND)
-        with_codes, lookups = files_that_may_have_codes(pointing), []
-        for name in ids:
+        with_codes = files_that_may_have_codes(pointing)
+
+        async def examined(name: str) -> ExtractedResource:
             download, summary = FileDownload(self._upstream, name), summaries.get(("Binary", name))
-            if summary is None:
-                is_needed = reads_all or name in with_codes
-            else:
-                is_coded = name in with_codes or may_be_examined(summary.resource.get("contentType"))
-                is_needed = is_coded and "data" not in summary.resource
-            if is_needed:
-                read = partial(download.labelled, summary, needs_security_labels=summary is None and reads_all)
-                lookups.append(partial(self._read, "Binary", name, read))
-            else:
-                self._named["Binary", name] = [summary or download.placeholder()]
-        await _run_concurrently(lookups)
+            needs_labels = summary is None and reads_all
+            try:
+                return await download.labelled(summary, needs_security_labels=needs_labels)
+            except RequestError as failure:
+                # A scan that the server keeps from the gateway is not served, and counts as what it claims to be.
+                is_coded = name in with_codes or (summary and may_be_examined(summary.resource.get("contentType")))
+                if failure.fault is not FORBIDDEN_UPSTREAM or needs_labels or is_coded:
+                    raise
+                return summary or download.placeholder()
+
+        whole = {key: [one] for key, one in summaries.items() if "data" in one.resource and key[1] in ids}
+        self._named.update(whole)
+        others = (name for name in ids if ("Binary", name) not in whole)
+        await _run_concurrently([partial(self._read, "Binary", name, partial(examined, name)) for name in others])
 
     async def _read(self, kind: str, name: str, read: Callable[[], Awaitable[ExtractedResource]] | None = None) -> None:
         found = await self._request(read or partial(self._upstream.read, kind, name))

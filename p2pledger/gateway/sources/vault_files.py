@@ -12,12 +12,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.cda import ClinicalDocument, looks_like_xml, read_cda
+from p2pledger.fhir.attachments import whole_file_id
+from p2pledger.fhir.cda import ClinicalDocument, read_cda
 from p2pledger.fhir.file_contents import part_ids
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.fhir.subjects import attached_to
+from p2pledger.fhir.xml_text import looks_like_xml
 from p2pledger.gateway.files.binary import BinaryFile, content_of
 from p2pledger.gateway.files.content import FileContent, FileSpace, Scratch
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
@@ -96,7 +98,7 @@ class VaultFiles:
         content = FileContent(scratch)
         for name in parts:
             # Only the gateway stores a Binary that is not JSON, so a writer cannot list another file as a part.
-            is_own = name.rpartition(".")[0] == file.record.resource_id
+            is_own = whole_file_id(name) == file.record.resource_id
             opened = await self.open([*self._named("Binary", name, file)][:1]) if is_own else []
             if not opened or opened[0].media_type == FHIR_JSON:
                 raise RequestError(_INCOMPLETE)

@@ -44,7 +44,7 @@ class FileDownload:
         """Return the file. One that is too large comes without content, so that a refusal need not reveal it."""
         async with self._response({}) as response:
             found = await self._read(response, may_stop=False)
-        return found if isinstance(found, BinaryFile) else BinaryFile(self.placeholder(found), None, is_too_large=True)
+        return found if isinstance(found, BinaryFile) else BinaryFile(found, None, is_too_large=True)
 
     async def labelled(self, summary: ExtractedResource | None, *, needs_security_labels: bool) -> ExtractedResource:
         """Return the Binary with the findings in its content. `summary` is what a search has said about it.
@@ -58,7 +58,7 @@ class FileDownload:
         async with self._response(condition) as response:
             if known is None or response.status_code != 304:
                 found = await self._read(response, may_stop=not needs_security_labels)
-                known = found.item if isinstance(found, BinaryFile) else self.placeholder(found)
+                known = found.item if isinstance(found, BinaryFile) else found
         if summary is None:
             return known
         item = described(summary.resource, findings_of(known), summary)
@@ -70,13 +70,13 @@ class FileDownload:
         """Return a Binary that stands for this file if it is not downloaded to its end."""
         return described({"resourceType": "Binary", "id": self.identifier}, findings or Findings())
 
-    async def _read(self, response: httpx2.Response, *, may_stop: bool) -> BinaryFile | Findings:
+    async def _read(self, response: httpx2.Response, *, may_stop: bool) -> BinaryFile | ExtractedResource:
         """Return the file in a response, or only what is known of it if the download is given up."""
         if response.status_code != 200:
             raise RequestError(upstream_fault(response.status_code, response.headers))
         space, length = self.upstream.file_space, response.headers.get("content-length", "")
         if length.isdecimal() and int(length) > space.body_bytes_max and not may_stop:
-            return Findings()
+            return self.placeholder()
         scratch = Scratch(space)
         splitter = FileSplitter(scratch)
         try:
@@ -86,16 +86,26 @@ class FileDownload:
                     raise RequestError(NO_UPSTREAM, "the upstream server does not send a Binary as a FHIR resource")
                 if may_stop and (first := next(iter(splitter.files.values()), None)) is not None:
                     if (findings := examine_start(next(first.chunks(), b""))) is not None:
-                        return findings
+                        return self._up_to_data(splitter, findings)
                     may_stop = False
             binary = self._parsed(bytes(splitter.rest))
             found = await BinaryFile.of(binary, content_of(binary, splitter.files, scratch))
         except FileTooLarge:
-            return Findings()
+            return self.placeholder()
         except InvalidInput as error:
             raise RequestError(NO_UPSTREAM) from error
         self._remember(found.item)
         return found
+
+    def _up_to_data(self, splitter: FileSplitter, findings: Findings) -> ExtractedResource:
+        """Return the Binary as far as it precedes its data. Servers put its labels and its version there."""
+        start = bytes(splitter.rest).partition(next(iter(splitter.files)).encode())[0]
+        try:
+            item = described(self._parsed(start + b'"}'), findings)
+        except (InvalidInput, RequestError):  # Its type or id comes later.
+            return self.placeholder(findings)
+        self._remember(item)
+        return item
 
     def _parsed(self, data: bytes) -> Resource:
         items = [*read([text_of(self.upstream.with_own_base(data), "answer", len(data) + 4096)])]

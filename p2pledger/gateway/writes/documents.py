@@ -5,7 +5,7 @@ to every transaction that has a file or a SubmissionSet. They concern only what 
 """
 
 from base64 import b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeAlias
@@ -13,6 +13,8 @@ from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
+from p2pledger.fhir.inheritance import links
+from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.editing import objects_in
 from p2pledger.gateway.files.binary import BinaryFile, Files, compute, content_of
@@ -20,6 +22,7 @@ from p2pledger.gateway.files.content import FileContent, Scratch
 from p2pledger.gateway.files.large_json import new_token
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE
+from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 
@@ -34,6 +37,7 @@ _DECODER = msgspec.json.Decoder(_Json, float_hook=msgspec.Raw)
 _SIGNS = (b'"Binary"', b'"submissionset"', b'"document"')
 """A transaction without any of these has no documents, and need not be parsed here."""
 _BAD_DATA = Fault(400, "invalid", "A Binary needs a contentType, and its data in base64.")
+_ELSEWHERE = "urn:p2pledger:external-reference"
 _SUPERSEDE = {
     "resourceType": "Parameters",
     "parameter": [
@@ -57,6 +61,8 @@ class Submission:
     files: Files = field(default_factory=dict)
     unexamined: frozenset[int] = frozenset()
     """The positions of the entries whose files could not be examined."""
+    unlinked: frozenset[int] = frozenset()
+    """The positions of the entries whose references to other servers were turned into text."""
     added: int = 0
     """How many entries the gateway has added at the end. The response leaves them out."""
 
@@ -79,8 +85,13 @@ async def received_file(
     return token, file
 
 
-async def submission(data: bytes, long_files: Mapping[str, FileContent], scratch: Scratch) -> Submission:
-    """Check a transaction. `long_files` were taken out of it while it was received. Raises RequestError."""
+async def submission(
+    data: bytes, long_files: Mapping[str, FileContent], scratch: Scratch, bases: Sequence[str]
+) -> Submission:
+    """Check a transaction. Raises RequestError.
+
+    `long_files` were taken out of it while it was received. `bases` are the URLs under which our own records are known.
+    """
     if not long_files and not any(sign in data for sign in _SIGNS):
         return Submission(data)
     bundle = _parsed(data)
@@ -100,11 +111,12 @@ async def submission(data: bytes, long_files: Mapping[str, FileContent], scratch
         token, files[token] = await received_file(entry["resource"], long_files, scratch)
         unexamined |= set() if files[token].findings.is_examined else {place}
         await _attach(entry, entries, None if any(entry is one for one in documents) else files[token].content)
+    unlinked = frozenset(place for place, one in enumerate(entries) if sets and _unlink(one, bases))
     added = [*_supersessions(entries)] if sets else []
     if sets:
         _check_submission_set(entries, len(sets))
     return Submission(
-        msgspec.json.encode(bundle | {"entry": entries + added}), files, frozenset(unexamined), len(added)
+        msgspec.json.encode(bundle | {"entry": entries + added}), files, frozenset(unexamined), unlinked, len(added)
     )
 
 
@@ -151,6 +163,28 @@ def _use_temporary_urls(entries: Sequence[_Json]) -> None:
         for member in ("reference", "url"):
             if isinstance(one.get(member), str):
                 one[member] = renamed.get(one[member], one[member])
+
+
+def _unlink(entry: _Json, bases: Sequence[str]) -> bool:
+    """Turn an entry's references to other servers into text, and return whether it had any.
+
+    A source often names the encounter on its own server. Servers refuse such a reference, or take it for the record of
+    their own that has the same id, which would be a wrong link. A patient is never unlinked: she must be one of ours.
+    """
+    ours = tuple(f"{base}/" for base in bases)
+    elsewhere = [
+        one
+        for one in (objects_in(entry["resource"]) if _kind(entry) in ("DocumentReference", "List") else ())
+        if isinstance(address := one.get("reference"), str)
+        and address.startswith(("http://", "https://"))
+        and not address.startswith(ours)
+        and "/Patient/" not in address
+    ]
+    for one in elsewhere:
+        address = one.pop("reference")
+        one.setdefault("display", address)
+        one["extension"] = [*values_at(one, ["extension"]), {"url": _ELSEWHERE, "valueUri": address}]
+    return bool(elsewhere)
 
 
 async def _attach(binary: _Json, entries: Sequence[_Json], content: FileContent | None) -> None:
@@ -206,6 +240,23 @@ def replaced_documents(resources: Sequence[Mapping[str, Any]]) -> list[str]:
     relations = (one for one in values_at([*resources], ["relatesTo"]) if "replaces" in values_at(one, ["code"]))
     targets = (str(x).partition("/_history/")[0] for one in relations for x in values_at(one, ["target", "reference"]))
     return [*dict.fromkeys("/".join(one.split("/")[-2:]) for one in targets if "DocumentReference/" in one)]
+
+
+def copied_numbers(item: ExtractedResource, scopes: Scopes) -> set[str]:
+    """Return the identifiers, such as order numbers, that a document may be related to although they are not checked.
+
+    The document inherits the labels of any record that has one. Only a program that cannot read learns nothing by that.
+    """
+    if item.resource_type != "DocumentReference" or any(one.who != "system" or one.reads for one in scopes.granted):
+        return set()
+    return {one.name for one in links(item) if one.element in ("related", "encounter") and "|" in one.name}
+
+
+def check_replacements(patients: Mapping[str, str | None], new: Iterable[tuple[Resource, str | None]]) -> None:
+    """Refuse a document that replaces another patient's. `patients` has those of the records that are being updated."""
+    for resource, patient in new:
+        if any(patients.get(name, patient) != patient for name in replaced_documents([resource])):
+            raise _refusal("XDSPatientIdDoesNotMatch", "a document cannot replace one of another patient")
 
 
 def _supersessions(entries: Sequence[_Json]) -> Iterator[_Json]:

@@ -31,6 +31,7 @@ from p2pledger.gateway.search.references import addresses_in, any_of, binaries_i
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.writes.conditions import ConditionLocks, Conditions, for_each
+from p2pledger.gateway.writes.documents import check_replacements, copied_numbers
 from p2pledger.gateway.writes.overlay_deletes import DeleteRules, sees_whole_chart
 from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS, DirectoryRules
 from p2pledger.gateway.writes.overlay_files import FileRules
@@ -219,6 +220,7 @@ class OverlayWriter:
         changed = [one.request.url for one in writes.values() if one.request.method != "POST"]
         if len({*changed}) < len(changed):
             raise RequestError(_TWICE)
+        check_replacements(siblings, ((x.item.resource, x.patient) for x in writes.values() if x.item and x.is_create))
         named = {name for one in writes.values() for name in one.referred}
         named -= {(_TEMPORARY, one.full_url) for one in requests}
         named = {name for name in named if "/".join(name) not in changed}  # These are checked, or new patients.
@@ -355,6 +357,7 @@ class OverlayWriter:
         query, scopes = conditions.query, conditions.query.caller.scopes
         if all(one.who == "system" and not one.reads for one in scopes.granted):
             copied = {one.name for one in links(item) if one.element in ("basedOn", "specimen")}
+            copied |= copied_numbers(item, scopes)
             named = [one for one in named if one[1] not in copied]
         if not named or await sees_whole_chart(self.records, query, patient):
             return

@@ -30,7 +30,7 @@ from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
-from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, replaced_documents
+from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, copied_numbers, replaced_documents
 from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
@@ -262,7 +262,8 @@ class VaultWriter:
         own.update(name for item in items for name in identifiers_of(item.resource))
         owners = [self._owner(query, "c", one) for one in records]
         for item, owner in zip(items, owners, strict=True):
-            named[owner] |= {one for one in sources(item) if one[1] not in own}
+            copied = copied_numbers(item, query.caller.scopes)
+            named[owner] |= {one for one in sources(item) if one[1] not in own and one[1] not in copied}
         for patient, referred in named.items():
             await self._require_visible(query, patient, referred)
         pids = dict(patients)

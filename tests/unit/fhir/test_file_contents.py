@@ -6,9 +6,10 @@ from base64 import b64encode
 import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.cda import DEPTH_MAX, read_cda
+from p2pledger.fhir.cda import read_cda
 from p2pledger.fhir.file_contents import examine, examine_start, with_findings
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.xml_text import DEPTH_MAX
 from tests.cda import ACT_CODE, HIV_TEST, ICD_10_CM, SCHIZOPHRENIA, cda, confidential
 
 SCAN = b"%PDF-1.7 scan"
@@ -19,6 +20,8 @@ UNREADABLE = {
     "no element found": cda()[:-19],
     "document type declaration": ENTITY,
     "encoding is unknown": cda().replace(b'"1.0"', b'"1.0" encoding="x-unknown"', 1),
+    "its encoding is unknown": cda().replace(b'"1.0"', b'"1.0" encoding="zlib"', 1),
+    "FHIR document cannot be read": b'<Bundle xmlns="http://hl7.org/fhir"><type>',
     "levels": cda("<a>" * DEPTH_MAX + "</a>" * DEPTH_MAX),
 }
 
@@ -36,6 +39,20 @@ def letter(data):
 def fhir_document(**resource):
     entry = {"resource": {"resourceType": "Composition", **resource}}
     return json.dumps({"resourceType": "Bundle", "type": "document", "entry": [entry]}).encode()
+
+
+def encoded(declared, actual, name="HIV antibody"):
+    text = cda(f'<code code="L17" codeSystem="2.999" displayName="{name}"/>').decode()
+    return text.replace('"1.0"', f'"1.0" encoding="{declared}"', 1).encode(actual)
+
+
+def xml_document(inside):
+    entry = f"<entry><resource><Composition>{inside}</Composition></resource></entry>"
+    return f'<Bundle xmlns="http://hl7.org/fhir"><type value="document"/>{entry * 2}</Bundle>'.encode()
+
+
+def coding(system, code):
+    return f'<system value="{system}"/><code value="{code}"/>'
 
 
 CASES = {
@@ -60,12 +77,28 @@ CASES = {
     ),
     "narrative alone": (cda(narrative="<paragraph>Avoid alcohol. No HIV.</paragraph>"), ""),
     "UTF-16": (cda(HIV_TEST).decode().encode("utf-16"), "HIV"),
+    "UTF-16 without a byte order mark": (encoded("UTF-16", "utf-16-be"), "HIV"),
+    "UTF-16 that declares UTF-8": (encoded("UTF-8", "utf-16"), "HIV"),
+    "UTF-8 that declares UTF-16": (encoded("utf-16", "utf-8"), "HIV"),
+    "UTF-32": (encoded("UTF-32", "utf-32"), "HIV"),
+    "Windows-1252 that declares UTF-8": (encoded("UTF-8", "cp1252", "HIV-Antikörper"), "HIV"),
+    "Shift JIS": (encoded("Shift_JIS", "shift_jis", "HIV 抗体"), "HIV"),
+    "byte order mark and line break": (b"\xef\xbb\xbf\r\n" + cda(HIV_TEST), "HIV"),
+    "qualifier": (cda(f'<value code="417662000"><qualifier>{SCHIZOPHRENIA}</qualifier></value>'), "PSY"),
     "leading line break": (b"\r\n" + cda(HIV_TEST), "HIV"),
     "envelope": (b"<signed>" + cda(HIV_TEST).partition(b"?>")[2] + b"</signed>", "HIV"),
     "other XML": (b"<!DOCTYPE html><html><p>HIV</html>", ""),
     "scan": (SCAN, ""),
     "FHIR mark": (fhir_document(confidentiality="R"), "R"),
     "FHIR code": (fhir_document(type={"coding": [{"system": "http://loinc.org", "code": "75622-1"}]}), "HIV"),
+    "FHIR in UTF-16": (fhir_document(confidentiality="R").decode().encode("utf-16"), "R"),
+    "ordinary FHIR XML": (xml_document('<confidentiality value="N"/><title value="Letter"/>'), ""),
+    "FHIR XML mark": (xml_document('<confidentiality value="R"/>'), "R"),
+    "FHIR XML label": (
+        xml_document(f"<meta><security>{coding(f'urn:oid:{ACT_CODE}', 'ETH')}</security></meta>"),
+        "ETH",
+    ),
+    "FHIR XML code": (xml_document(f"<type><coding>{coding('http://loinc.org', '75622-1')}</coding></type>"), "HIV"),
     "CDA in FHIR": (fhir_document(contained=[letter(cda(SCHIZOPHRENIA))]), "PSY"),
 }
 

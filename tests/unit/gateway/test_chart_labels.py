@@ -250,19 +250,19 @@ def test_the_gateway_can_search_for_every_record_that_passes_labels_by_referring
             assert {*steps_from_referrer(kind, heir, is_wide=False)} & {*Step}
 
 
-async def test_a_list_of_letters_does_not_download_them_from_a_server_that_cannot_search_files() -> None:
+@pytest.mark.parametrize("data", ["d2VsbA==", "AAAA" * 70_000], ids=["short", "long"])
+async def test_a_letter_has_the_labels_of_its_scan_even_if_the_server_cannot_search_files(data: str) -> None:
     letter = a(
         "DocumentReference", "letter", content=[{"attachment": {"contentType": "image/png", "url": "Binary/scan"}}]
     )
-    server = ChartServer(letter, a("Binary", "scan", contentType="image/png", meta=marked()))
+    server = ChartServer(letter, a("Binary", "scan", contentType="image/png", meta=marked(), data=data))
+    for status in (None, 500, 400):
+        server.failure = lambda url, status=status: status if url.path.endswith("/Binary") else None
+        assert await server.labels("DocumentReference/letter") == {"letter": HIV}
+    server.traits = PROFILES["medplum"]
     assert await server.labels("DocumentReference/letter") == {"letter": HIV}
-    server.failure = lambda url: 500 if url.path.endswith("/Binary") else None
-    assert await server.labels("DocumentReference/letter") == {"letter": HIV}
-    server.failure, server.asked = lambda url: 400 if url.path.endswith("/Binary") else None, []
-    assert (await server.labels("DocumentReference/letter"), len(server.asked)) == ({"letter": NORMAL}, 1)
-    server.traits, server.asked = PROFILES["medplum"], []
-    assert (await server.labels("DocumentReference/letter"), server.asked) == ({"letter": NORMAL}, [])
-    assert await server.labels("DocumentReference/letter", judges=LabellingPolicy(is_wide=True)) == {"letter": HIV}
+    server.failure = lambda url: 403 if "/Binary" in url.path else None
+    assert await server.labels("DocumentReference/letter") == {"letter": NORMAL}
 
 
 async def test_a_new_result_is_held_back_while_its_report_may_be_missing_from_the_index() -> None:

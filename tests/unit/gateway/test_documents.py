@@ -12,7 +12,7 @@ from p2pledger.gateway.api.responses import files as file_replies
 from p2pledger.gateway.files.content import CHUNK_BYTES
 from p2pledger.wallet.consents import EVERYTHING
 from tests.cda import HIV_TEST, cda
-from tests.mhd import DESIGNATION, FILE_URL, SOURCE_ID, locations, provide
+from tests.mhd import DESIGNATION, FILE_URL, SOURCE_ID, locations, order_number, provide
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.test_search import binary, document
@@ -65,6 +65,38 @@ async def test_a_submission_is_found_and_retrieved_as_far_as_its_content_allows(
 
 
 @pytest.mark.extended("privacy")
+async def test_a_submission_may_contain_its_author_and_name_an_encounter_on_its_own_server(place):
+    place.patient("ann", {"resourceType": "Encounter", "id": "7", **HIV})
+    place.consent("ann")
+    author = {"resourceType": "Practitioner", "id": "a", "name": [{"family": "Careful"}]}
+    elsewhere = "https://source.example/fhir/Encounter/7"
+    more = {
+        "contained": [author],
+        "author": [{"reference": "#a"}],
+        "context": {"encounter": [{"reference": elsewhere}]},
+    }
+    answer = await post(place, "", provide(cda(), **more))
+    assert "only as text" in json.dumps(answer.json()["entry"][1]["response"]["outcome"])
+    (found,) = entries(await place.get("DocumentReference?patient=ann&author.family=care"))
+    assert found["context"]["encounter"][0]["display"] == elsewhere
+    assert ids(await place.get("DocumentReference?patient=ann&author.family=other")) == []
+    hidden = {"encounter": [{"reference": f"{place.url}/Encounter/7"}]}
+    assert (await post(place, "", provide(cda(), context=hidden))).status_code == 422
+
+
+@pytest.mark.extended("privacy")
+async def test_a_source_that_cannot_read_may_copy_order_numbers_whose_labels_the_document_inherits(place):
+    place.patient("ann", {"resourceType": "ServiceRequest", "id": "order", "identifier": [order_number("1")], **HIV})
+    place.staff("dr-weber,physician,", "lab,clerk,")
+    place.consent("ann")
+    for number, status in (("1", 404), ("2", 200)):
+        bundle = provide(cda(), context={"related": [{"identifier": order_number(number)}]})
+        assert (await post(place, "", bundle)).status_code == 422
+        _, letter, file = locations(await post(place, "", bundle, "lab", "system/*.c"))
+        assert [(await place.get(one)).status_code for one in (letter, file)] == [status] * 2
+
+
+@pytest.mark.extended("privacy")
 async def test_a_cda_document_on_the_server_hides_its_record_and_is_examined_again_when_it_changes(place):
     lying = document("lying", "lying") | {
         "content": [{"attachment": {"contentType": "image/png", "url": "Binary/lying"}}]
@@ -72,7 +104,7 @@ async def test_a_cda_document_on_the_server_hides_its_record_and_is_examined_aga
     place.patient("ann", document("letter", "letter"), lying)
     place.consent("ann")
     place.behind.put(stored("lying", cda(HIV_TEST), "image/png"))
-    for version, (data, expected) in enumerate([(cda(), ["letter", "lying"]), (cda(HIV_TEST), ["lying"])]):
+    for version, (data, expected) in enumerate([(cda(), ["letter"]), (cda(HIV_TEST), [])]):
         place.behind.put(stored("letter", data) | {"meta": {"versionId": str(version)}})
         assert ids(await place.get("DocumentReference?patient=ann")) == expected
     assert [(await place.get(f"Binary/{name}")).status_code for name in ("letter", "lying")] == [404, 404]
@@ -81,7 +113,8 @@ async def test_a_cda_document_on_the_server_hides_its_record_and_is_examined_aga
 @pytest.mark.extended("privacy")
 async def test_a_submission_with_a_fault_stores_nothing(place):
     place.patient("ann")
-    place.patient("ben")
+    place.patient("ben", document("bens", "bens", subject={"reference": "Patient/ben"}, meta={"versionId": "1"}))
+    place.consent("ben")
     before = len(place.behind.records)
 
     def changed(entry, **members):
@@ -98,6 +131,9 @@ async def test_a_submission_with_a_fault_stores_nothing(place):
         "XDSMissingDocument:": attaching(url="urn:uuid:other"),
         "XDSMissingDocumentMetadata": attaching(url="https://archive.example/1"),
         "XDSPatientIdDoesNotMatch": changed(0, subject={"reference": "Patient/ben"}),
+        "of another patient": changed(
+            1, relatesTo=[{"code": "replaces", "target": {"reference": "DocumentReference/bens"}}]
+        ),
         "securityContext": changed(2, securityContext={"reference": "Patient/ben"}),
         "data in base64": changed(2, data="not base64!"),
         "mismatched tag": provide(cda("<value>")),

@@ -5,10 +5,11 @@ import pytest
 from p2pledger.gateway.files.content import CHUNK_BYTES
 from p2pledger.gateway.writes import vault_files
 from tests.cda import HIV_TEST, PATIENT, cda
-from tests.mhd import SOURCE_ID, locations, provide
+from tests.mhd import SOURCE_ID, locations, order_number, provide
 from tests.unit.gateway.place import ids
+from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import entries
-from tests.unit.gateway.vaults import vault_place
+from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
@@ -61,6 +62,18 @@ async def test_a_replaced_document_is_superseded_and_a_file_needs_its_document(t
         bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [alone]}
         for answer in (await send(place, bundle), await place.ask("POST", "Binary", alone["resource"])):
             assert answer.status_code == 422 and "with the DocumentReference" in answer.text
+
+
+@pytest.mark.extended("privacy")
+async def test_a_source_that_cannot_read_may_copy_order_numbers_whose_labels_the_document_inherits(tmp_path):
+    async with vault_place(tmp_path, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "scanner,clerk,,")
+        await place.take(finding("test", identifier=[order_number("1")], **HIV))
+        for number, labels in (("1", ("HIV", "r")), ("2", ("N",))):
+            bundle = provide(cda(), context={"related": [{"identifier": order_number(number)}]})
+            assert (await send(place, bundle)).status_code == 422
+            file = locations(await place.ask("POST", "", bundle, "scanner", "system/*.c"))[2]
+            assert stored_files(place)[file.removeprefix("Binary/")][2] == labels
 
 
 @pytest.mark.extended("privacy")

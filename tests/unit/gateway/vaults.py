@@ -20,7 +20,7 @@ from p2pledger.gateway.api.export import ExportHandler
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.patient_operations import PatientOperations
 from p2pledger.gateway.api.routes import FhirApi
-from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.config import LimitsSection, RoleLimitsSection
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal.store import Journal
@@ -54,6 +54,7 @@ from tests.unit.health.world import BERG, PID
 SYSTEM = "urn:berg:patients"
 ANN = ("ann", PID)
 _AUDIENCE = "https://fhir.berg.example/r4"
+_SERVICES = {"scanner": RoleLimitsSection(purposes=("TREAT",))}
 
 
 @dataclass
@@ -125,7 +126,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
         fhir = FhirApi(
             reads=reads,
-            provider=Provider(TokensSection(issuer=issuer.url, audience=_AUDIENCE), fetch, now_s),
+            provider=Provider(TokensSection(issuer=issuer.url, audience=_AUDIENCE), fetch, now_s, _SERVICES),
             consents=ConsentHandler(directory),
             started="2026-01-01T00:00:00Z",
             now_s=now_s,

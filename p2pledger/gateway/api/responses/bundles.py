@@ -2,14 +2,13 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from uuid import uuid4
 
 from starlette.responses import Response
 
 from p2pledger.client.times import instant
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.files import NOT_EXAMINED
 from p2pledger.gateway.api.responses.reply import NOTICE_HEADER, SENSITIVE_NOTICE, HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
@@ -87,15 +86,15 @@ def batch_reply(replies: Sequence[Response]) -> HttpReply:
     return HttpReply(b'{"resourceType":"Bundle","type":"batch-response","entry":[' + entries + b"]}")
 
 
-def transaction_reply(results: Sequence[Mapping[str, str] | Response], unexamined: Collection[int] = ()) -> HttpReply:
+def transaction_reply(results: Sequence[Mapping[str, str] | Response], outcomes: Mapping[int, object]) -> HttpReply:
     """Return a transaction-response, given the status, location and version of each write, and each read's response.
 
-    `unexamined` has the positions of the files that could not be examined.
+    `outcomes` has an OperationOutcome for some of the writes, by position.
     """
     entries = b",".join(
         _batch_entry(one)
         if isinstance(one, Response)
-        else json.dumps({"response": {**one, "outcome": NOT_EXAMINED} if place in unexamined else one}).encode()
+        else json.dumps({"response": {**one, "outcome": outcomes[place]} if place in outcomes else one}).encode()
         for place, one in enumerate(results)
     )
     return HttpReply(b'{"resourceType":"Bundle","type":"transaction-response","entry":[' + entries + b"]}")

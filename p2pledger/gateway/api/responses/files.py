@@ -22,6 +22,7 @@ from p2pledger.gateway.files.uploader import without_uploader
 from p2pledger.gateway.formats import exact_json
 from p2pledger.gateway.formats.media_types import is_xml, negotiate
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.documents import Submission
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import reserve
 from p2pledger.http.portal_wire import VERIFIED_CALLER
@@ -37,6 +38,19 @@ NOT_EXAMINED = {
             "details": {
                 "text": "The file is stored, but its content cannot be examined for sensitive information. "
                 "If it is sensitive, say so in the securityLabel of its DocumentReference."
+            },
+        }
+    ],
+}
+_UNLINKED = {
+    "resourceType": "OperationOutcome",
+    "issue": [
+        {
+            "severity": "warning",
+            "code": "not-found",
+            "details": {
+                "text": "The record is stored, but its references to other servers are kept only as text. "
+                "It inherits no labels from those records, and replaces none of them."
             },
         }
     ],
@@ -94,6 +108,11 @@ def stored_file_reply(reply: WriteReply, sent: Resource, file: BinaryFile, prefe
     else:
         answer = reply.echo(json.dumps(without_content(sent)).encode())
     return replace(answer, headers={**answer.headers, **_examined(file)})
+
+
+def outcomes_of(sent: Submission) -> dict[int, Resource]:
+    """Return what the sender of a transaction should know about its entries, by their positions."""
+    return {**dict.fromkeys(sent.unexamined, NOT_EXAMINED), **dict.fromkeys(sent.unlinked, _UNLINKED)}
 
 
 def _examined(file: BinaryFile) -> dict[str, str]:
