@@ -142,6 +142,11 @@ def within_limits(query: RecordQuery, results: Sequence[C]) -> Sequence[C]:
     return results if scopes.are_unlimited else [one for one in results if _is_covered(scopes, one)]
 
 
+def is_within_limits(query: RecordQuery, item: ExtractedResource) -> bool:
+    """Return whether the scopes and limits cover a record that is not sent itself, such as the document of a file."""
+    return query.caller.scopes.show(item.resource)
+
+
 def _is_covered(scopes: Scopes, result: Result | Unopened) -> bool:
     if not isinstance(result, Unopened):
         is_callers_own = isinstance(result, GrantedRecord) and result.grant.basis is Basis.AUTHOR

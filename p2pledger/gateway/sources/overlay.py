@@ -23,9 +23,9 @@ from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
-from p2pledger.gateway.search.definitions import patient_filter
+from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
-from p2pledger.gateway.search.references import name_of, referred_to
+from p2pledger.gateway.search.references import name_of, referred_to, targets_in
 from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
 from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
@@ -322,8 +322,14 @@ class OverlayReader:
     async def outside_charts(
         self, query: RecordQuery, resource_type: str, parameters: Parameters, patients: Collection[str]
     ) -> Page:
-        """Return the matches that a search of these patients' charts misses, because they name another or none."""
-        lists = replace(self._lists, is_wanted=lambda item: self.upstream.owners(item).isdisjoint(patients))
+        """Return the matches that a search of these patients' charts misses: those of another subject or none."""
+        parameter = PARAMETERS[resource_type].get(patient_filter(resource_type, "")[0])
+
+        def is_outside(item: ExtractedResource) -> bool:
+            named = () if parameter is None else targets_in(item, parameter, self.upstream.base)
+            return not any(kind == "Patient" and name in patients for kind, name in named)
+
+        lists = replace(self._lists, is_wanted=is_outside)
         page = await lists.search(query, await self._list_requester(query), resource_type, parameters, WHOLE)
         return self._remember_targets(query, page)
 

@@ -161,7 +161,8 @@ class VaultReader:
             x for kind in kinds for x in self._patients_with(query, requester, kind, identifier)
         ):
             readable, open_records = (await self._readable(query, requester, patient))[0], self.sessions.open
-            files = VaultFiles(readable, partial(open_records, requester), query.caller.scopes, self.file_space)
+            is_within_limits = partial(gate.is_within_limits, query)
+            files = VaultFiles(readable, partial(open_records, requester), is_within_limits, self.file_space)
             if (found := await files.find(identifier)) is not None:
                 granted = self._grant(requester, found[0]).for_file(found[1], patient)
                 if (page := gate.select_granted(query, [granted])).records:

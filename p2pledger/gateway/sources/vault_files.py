@@ -24,7 +24,6 @@ from p2pledger.gateway.files.binary import BinaryFile, content_of
 from p2pledger.gateway.files.content import FileContent, FileSpace, Scratch
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.health.records.commitments import FHIR_JSON
-from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.reader import OpenedRecord
@@ -43,7 +42,7 @@ class VaultFiles:
 
     readable: Sequence[Readable]
     open: Callable[[Sequence[Readable]], Awaitable[list[OpenedRecord]]]
-    scopes: Scopes
+    is_within_limits: Callable[[ExtractedResource], bool]
     space: FileSpace
 
     async def find(self, identifier: str) -> tuple[Readable, BinaryFile] | None:
@@ -54,7 +53,7 @@ class VaultFiles:
                 return one, await BinaryFile.of(_versioned(binary.resource, one), await self._content(one, binary))
         for one in self._named("DocumentReference", identifier):
             (opened,) = await self.open([one])
-            if opened.media_type != FHIR_JSON and self.scopes.show(document_for(one, "", opened).resource):
+            if opened.media_type != FHIR_JSON and self.is_within_limits(document_for(one, "", opened)):
                 stated = {"resourceType": "Binary", "id": identifier, "contentType": opened.media_type}
                 return one, await BinaryFile.of(_versioned(stated, one), FileContent(Scratch(self.space), opened.data))
         return None
@@ -85,7 +84,7 @@ class VaultFiles:
     async def _point_to(self, records: Sequence[Readable], file: Readable) -> bool:
         items = (_parsed(one) for one in await self.open(records) if one.media_type == FHIR_JSON)
         target = ("Binary", file.record.resource_id)
-        return any(target in RecordLinks.of(one).references and self.scopes.show(one.resource) for one in items)
+        return any(target in RecordLinks.of(one).references and self.is_within_limits(one) for one in items)
 
     async def _content(self, file: Readable, binary: ExtractedResource) -> FileContent | None:
         """Return a Binary's data, or else its parts. Only one part is in memory at a time."""

@@ -236,6 +236,8 @@ async def test_a_search_in_one_chart_finds_the_referrers_that_name_another_patie
     assert found(await place.get(path), "include") == ["job"]
     place.consent("baby")
     assert found(await place.get(path), "include") == ["job", "stay-baby"]
+    put(place, resource("Communication/note", sender=ref("Patient/ann")))
+    assert found(await place.get("Patient?_id=ann&_revinclude=Communication:sender"), "include") == ["note"]
 
 
 @pytest.mark.extended("privacy")
