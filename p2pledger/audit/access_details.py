@@ -3,11 +3,12 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterable
+from typing import Literal
 
 from msgspec.structs import replace
 
 from p2pledger.client.access_marks import stem_of
-from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.vault.details_wire import AccessDetail, Action
 
 _VALUE = re.compile(r"(?<=[?&\n])([\w:.-]*=)?[^&\n]*")
 _ID_BEFORE_OPERATION = re.compile(r"(?<=/Patient/)[^/?\s]+(?=/\$)")
@@ -31,6 +32,11 @@ def for_patient(detail: AccessDetail) -> AccessDetail:
 
 def _without_values(request: str) -> str:
     return _VALUE.sub(lambda found: found[1] or "", _ID_BEFORE_OPERATION.sub("ID", request))
+
+
+def action_of(detail: AccessDetail) -> Action | Literal["delete"]:
+    """Return what a request has done. A deletion is stored as an update whose request has the method DELETE."""
+    return "delete" if detail.action == "update" and detail.request.startswith("DELETE ") else detail.action
 
 
 def is_write(detail: AccessDetail) -> bool:

@@ -1,4 +1,4 @@
-"""Write access details as AuditEvents with the shapes of IHE BALP: PatientRead, -Query, -Create and -Update.
+"""Write access details as AuditEvents with the shapes of IHE BALP: PatientRead, -Query, -Create, -Update and -Delete.
 
 Unlike the events in `balp.py`, these name the resources, the query, the application and its network address.
 """
@@ -6,9 +6,9 @@ Unlike the events in `balp.py`, these name the resources, the query, the applica
 from base64 import b64encode
 from typing import Any
 
-from p2pledger.audit.access_details import is_write
+from p2pledger.audit.access_details import action_of, is_write
 from p2pledger.client.times import instant
-from p2pledger.vault.details_wire import AccessDetail, Action, Requestor
+from p2pledger.vault.details_wire import AccessDetail, Requestor
 
 Resource = dict[str, Any]
 
@@ -17,8 +17,11 @@ _SYSTEMS = "http://terminology.hl7.org/CodeSystem/"
 _DCM = "http://dicom.nema.org/resources/ontology/DCM"
 _INTERACTION = "http://hl7.org/fhir/restful-interaction"
 _URN = "urn:p2pledger:"
-_SOURCE, _DESTINATION = "110153", "110152"
-_SHAPES: dict[Action, tuple[str, str, tuple[str, ...]]] = {
+_SOURCE, _DESTINATION, _APPLICATION = ({"system": _DCM, "code": code} for code in ("110153", "110152", "110150"))
+_CUSTODIAN = {"system": f"{_SYSTEMS}provenance-participant-type", "code": "custodian"}
+_ROLES = {"read": (_DESTINATION, _SOURCE), "vread": (_DESTINATION, _SOURCE), "delete": (_APPLICATION, _CUSTODIAN)}
+"""BALP's types of client and server, where they are not source and destination."""
+_SHAPES: dict[str, tuple[str, str, tuple[str, ...]]] = {
     "read": ("PatientRead", "R", ("read",)),
     "vread": ("PatientRead", "R", ("vread",)),
     "search-type": ("PatientQuery", "E", ("search-type",)),
@@ -26,6 +29,7 @@ _SHAPES: dict[Action, tuple[str, str, tuple[str, ...]]] = {
     "operation": ("PatientQuery", "E", ("search", "operation")),
     "create": ("PatientCreate", "C", ("create",)),
     "update": ("PatientUpdate", "U", ("update",)),
+    "delete": ("PatientDelete", "D", ("delete",)),
 }
 """The profile, action and subtypes of each kind of request. BALP has no profile for history or for operations."""
 _FAILURES = {
@@ -37,7 +41,7 @@ _IN_OUTAGE = "Answered while the ledger could not decide. The decision was reque
 
 def detail_event(detail: AccessDetail, patient: str | None = None) -> Resource:
     """Return the AuditEvent for one detail. `patient` is the patient's FHIR id, if it is known."""
-    profile, action, subtypes = _SHAPES[detail.action]
+    profile, action, subtypes = _SHAPES[action_of(detail)]
     server = {"identifier": {"system": "urn:ietf:rfc:3986", "value": detail.server}}
     event: Resource = {
         "resourceType": "AuditEvent",
@@ -61,9 +65,9 @@ def detail_event(detail: AccessDetail, patient: str | None = None) -> Resource:
 
 
 def _agents(detail: AccessDetail, server: Resource) -> list[Resource]:
-    """Return client, server and user. In BALP the client is the destination of a read, and the source of all else."""
+    """Return client, server and user."""
     who = detail.requestor
-    roles = (_DESTINATION, _SOURCE) if detail.action in ("read", "vread") else (_SOURCE, _DESTINATION)
+    roles = _ROLES.get(action_of(detail), (_SOURCE, _DESTINATION))
     application = {"identifier": {"value": who.application}} if who.application else {"display": "unnamed application"}
     organisation = f"{_URN}organisation:{who.organisation.hex()}"
     network = {"address": who.address, "type": "2"} if who.address else {"address": organisation, "type": "5"}
@@ -133,5 +137,5 @@ def _coding(system: str, code: str) -> Resource:
     return {"system": _SYSTEMS + system, "code": code}
 
 
-def _role(code: str) -> Resource:
-    return {"coding": [{"system": _DCM, "code": code}]}
+def _role(coding: Resource) -> Resource:
+    return {"coding": [{**coding}]}

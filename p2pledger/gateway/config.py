@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta
 
-from p2pledger.gateway.r4 import DELETABLE, OVERLAY
+from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE, OVERLAY
 from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
@@ -120,6 +120,11 @@ class OverlaySection(_Section, frozen=True):
     google: GoogleSection | None = None
     aws: AwsSection | None = None
     delete: DeleteSection = DeleteSection()
+    directory_writes: tuple[str, ...] = ()
+    """The types of [the directory](../guides/gateway-writes.md#the-directory) that staff may create and change, such as
+    `Practitioner`. Every token with a write scope for such a type, or for all types, gains this power. Empty: only the
+    status of a slot can be changed.
+    """
     enrol: bool = True
     """Whether the gateway enrols the upstream server's patients at first sight and follows `Patient.link`. If not, it
     serves only the patients in your identifier table.
@@ -271,6 +276,10 @@ class GatewayConfig(_Section, frozen=True):
     """The origins whose browser applications may call the gateway, as `https://HOST` or `https://HOST:PORT`, or `*` for
     all. They still need a token. The two discovery documents are open to every origin.
     """
+    versioned_locations: bool = False
+    """Whether the location of a new record ends with its version, as R4 prescribes and most servers do. It is off by
+    default, because programs that were written for earlier releases take the record's id from the end.
+    """
     listen: str = "127.0.0.1:8443"
     """The address of the FHIR interface. It must be loopback unless `certificate` is set."""
     workers: Annotated[int, Meta(ge=1, le=WORKERS_MAX)] = 1
@@ -334,7 +343,8 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)
         config.overlay.server.check()
-        _check_deletable(config.overlay.delete.types)
+        _check_among("overlay.delete.types", config.overlay.delete.types, DELETABLE)
+        _check_among("overlay.directory_writes", config.overlay.directory_writes, MAINTAINABLE)
     elif config.mode == "overlay":
         raise ConfigError(
             "overlay.upstream is missing: set it (--upstream) to the base URL of your FHIR server, or set mode to vault"
@@ -404,10 +414,10 @@ def _check_types(name: str, types: Sequence[str]) -> None:
         raise ConfigError(f"{name}.types has {unknown[0]!r}, and can have {', '.join(OVERLAY.types)}")
 
 
-def _check_deletable(types: Sequence[str]) -> None:
+def _check_among(setting: str, types: Sequence[str], allowed: Sequence[str]) -> None:
     for name in types:
-        if name not in DELETABLE:
-            raise ConfigError(f"overlay.delete.types has {name!r}, and can have {', '.join(DELETABLE)}")
+        if name not in allowed:
+            raise ConfigError(f"{setting} has {name!r}, and can have {', '.join(allowed)}")
 
 
 def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:

@@ -19,7 +19,7 @@ Source: TypeAlias = Literal["chart", "directory", "ledger", "attachment"]
 BUNDLE_TYPES = ("batch", "transaction")
 ALL_READS: tuple[Interaction, ...] = ("read", "vread", "history-instance", "search-type")
 _WRITES: tuple[Interaction, ...] = ("create", "update", "patch")
-DIRECTORY_READS: tuple[Interaction, ...] = ("read", "vread", "search-type")
+DIRECTORY_READS = ALL_READS
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +35,13 @@ class ResourceSupport:
 
 _READ_ONLY = ("Group", "Person", "Provenance", "Schedule")
 """Chart types that cannot be written, because they link people or vouch for other records."""
-_ALSO_WRITTEN_UPSTREAM = (
-    "HealthcareService", "Location", "Medication", "Organization", "Practitioner", "PractitionerRole", "Questionnaire",
-    "Schedule", "Slot", "Substance",
+MAINTAINABLE = (
+    "Device", "HealthcareService", "Location", "Medication", "Organization", "Practitioner", "PractitionerRole",
+    "Questionnaire", "Schedule", "Slot", "Substance",
 )  # fmt: skip
-"""The part of the directory that applications maintain. Terminology and endpoints configure other systems."""
+"""The part of the directory that an organisation can let applications write. The rest configures other systems."""
+_ADDED_UPSTREAM: Mapping[str, tuple[Interaction, ...]] = {"Provenance": ("create",), "Slot": ("update", "patch")}
+"""The writes that a vault does not have. A Provenance can be added but never changed, and a slot can be booked."""
 _FEDERATED = (
     "Patient", "AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device",
     "DiagnosticReport", "DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy",
@@ -54,6 +56,7 @@ _PATCH_FORMATS = ("application/json-patch+json", "application/fhir+json", "appli
 _MHD = "https://profiles.ihe.net/ITI/MHD"
 _BULK = "http://hl7.org/fhir/uv/bulkdata"
 _R4_OPERATION = "http://hl7.org/fhir/OperationDefinition"
+_META = {"meta": f"{_R4_OPERATION}/Resource-meta"}
 TERMINOLOGY: Mapping[str, tuple[str, ...]] = {
     "CodeSystem": ("lookup", "subsumes", "validate-code"),
     "ConceptMap": ("translate",),
@@ -71,6 +74,7 @@ _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "DocumentReference": {"docref": "http://hl7.org/fhir/us/core/OperationDefinition/docref"},
     "Composition": {"document": f"{_R4_OPERATION}/Composition-document"},
     "Encounter": {"everything": f"{_R4_OPERATION}/Encounter-everything"},
+    "Observation": {"lastn": f"{_R4_OPERATION}/Observation-lastn"},
     "Consent": {"draft": "urn:p2pledger:operation:consent-draft"},
 }
 
@@ -88,6 +92,8 @@ class Interface:
     """Whether a search can find its patients by its filters, such as a name."""
     sort_keys: frozenset[str] | None = None
     """If given, `_sort` can only be one of these keys."""
+    has_meta: bool = True
+    """Whether the records of charts and of the directory have the operation `$meta`."""
     _narrowed: list[tuple[object, "Interface"]] = field(default_factory=list, init=False, repr=False, compare=False)
     """The last argument and result of `in_front_of`, cached because every search calls it."""
 
@@ -96,9 +102,10 @@ class Interface:
         subscription = ResourceSupport(("read", "search-type", "create", "delete"), {}, source="ledger")
         return replace(self, types={**self.types, "Subscription": subscription})
 
-    def with_deletes(self, names: Collection[str]) -> "Interface":
-        """Return the interface in which records of these types can be deleted."""
-        return replace(self, types={**self.types, **{name: _with(self.types[name], "delete") for name in names}})
+    def allowing(self, *, deletes: Collection[str], directory_writes: Collection[str]) -> "Interface":
+        """Return the interface in which the first types can also be deleted, and the second ones written."""
+        types = {**self.types, **{name: _with(self.types[name], *_WRITES) for name in directory_writes}}
+        return replace(self, types=types | {name: _with(types[name], "delete") for name in deletes})
 
     @property
     def chart_types(self) -> tuple[str, ...]:
@@ -199,8 +206,9 @@ class Interface:
         }
         if one.parameters:
             found["searchParam"] = [{"name": parameter, "type": kind} for parameter, kind in one.parameters.items()]
-        if self.operations.get(name):
-            found["operation"] = [{"name": each, "definition": at} for each, at in self.operations[name].items()]
+        has_meta = self.has_meta and one.source in ("chart", "directory")
+        if operations := {**self.operations.get(name, {}), **(_META if has_meta else {})}:
+            found["operation"] = [{"name": each, "definition": at} for each, at in operations.items()]
         return found
 
 
@@ -212,13 +220,11 @@ def _upstream_type(name: str) -> ResourceSupport:
 
 
 def _with_upstream_writes(name: str, one: ResourceSupport) -> ResourceSupport:
-    """Add the writes that a vault does not have. A Provenance can be added, but never changed."""
-    added = _WRITES if name in _ALSO_WRITTEN_UPSTREAM else ("create",) if name == "Provenance" else ()
-    return replace(_with(one, *added), has_conditional_writes=True)
+    return replace(_with(one, *_ADDED_UPSTREAM.get(name, ())), has_conditional_writes=True)
 
 
 def _with(one: ResourceSupport, *interactions: Interaction) -> ResourceSupport:
-    return replace(one, interactions=(*one.interactions, *interactions))
+    return replace(one, interactions=tuple(dict.fromkeys((*one.interactions, *interactions))))
 
 
 def _local_parameters(name: str) -> Mapping[str, str]:
@@ -293,6 +299,7 @@ REMOTE = Interface(
         "DocumentReference": _OPERATIONS["DocumentReference"],
     },
     sort_keys=frozenset({"_lastUpdated", "date", "code", "status"}),
+    has_meta=False,
 )
 """The interface to another member's records, below `/at/NAME`. Release 0.2.0 silently ignores other sort keys."""
 

@@ -20,8 +20,11 @@ from p2pledger.moved import names_of
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _OPAQUE = frozenset({"_filter", "_text", "_content", "_query"})
 """Parameters of which the gateway cannot tell which records they look at."""
-_HARMLESS = frozenset({"_format", "_pretty", "_total", "_totalMethod"})
-"""Parameters that do not affect the results. The total is always accurate; fhirpy asks for that with `_totalMethod`."""
+_HARMLESS = frozenset({"_format", "_pretty", "_total", "_totalMethod", "_"})
+"""Parameters that do not affect the results. The total is always accurate; fhirpy asks for that with `_totalMethod`.
+
+jQuery adds `_` to bypass caches.
+"""
 _DEFAULTS = (("_contained", "false"), ("_summary", "false"))
 _ABOUT_THE_PAGE = ("_count", "_offset", "_summary", "_elements")
 _SORTS = {"_sort": "", "_sort:asc": "", "_sort:desc": "-"}

@@ -61,7 +61,7 @@ from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
-from p2pledger.gateway.r4 import OVERLAY, REMOTE, VAULT
+from p2pledger.gateway.r4 import REMOTE, VAULT
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
@@ -295,7 +295,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
         sender = _subscription_sender(setup, directory, http)
         chart, remotes = _sources(setup, own_records, parts)
-        interface = OVERLAY.with_deletes(writes.deletes.types) if isinstance(writes, OverlayWriter) else VAULT
+        interface = writes.interface if isinstance(writes, OverlayWriter) else VAULT
         extra_routes.append(ExportHandler(exports, interface, setup.urls))
         if config.subscriptions:
             interface = interface.with_subscriptions()
@@ -313,6 +313,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             has_cors=bool(config.cors_origins),
             details=details,
             file_space=setup.file_space,
+            has_versioned_locations=config.versioned_locations,
         )
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
@@ -361,7 +362,7 @@ def _overlay(
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
-    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay.delete), routes
+    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay), routes
 
 
 def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:

@@ -21,7 +21,9 @@ DETAILS_BYTES = 512 * 1024
 
 Text = Annotated[str, Meta(max_length=TEXT_MAX)]
 Action: TypeAlias = Literal["read", "vread", "history-instance", "search-type", "operation", "create", "update"]
-"""FHIR's code for the kind of request."""
+"""FHIR's code for the kind of request. Released programs decode no others, so a deletion is an `update` whose request
+has the method DELETE. `audit.access_details.action_of` tells them apart.
+"""
 Result: TypeAlias = Literal["done", "refused", "unknown"]
 """A write is recorded as `unknown` before it is attempted, and again once its result is known."""
 

@@ -49,7 +49,11 @@ class Server:
             url = next((link["url"] for link in page.get("link", ()) if link["relation"] == "next"), "")
         if "_summary=count" in path:
             return {"total": page["total"]}
-        return found if "_sort" in path or "_history" in path else sorted(found, key=lambda one: str(one["id"]))
+        return found if "_sort" in path or "_history" in path else sorted(found, key=_name)
+
+
+def _name(resource: dict[str, Any]) -> tuple[str, str]:
+    return str(resource["id"]), resource["resourceType"]
 
 
 def _content(resource: dict[str, Any]) -> dict[str, Any]:

@@ -102,6 +102,38 @@ READS = {
     },
 }
 """Each request with the number of resources in HAPI's answer, or with the status of its refusal."""
+FURTHER_READS = (
+    *(f"{_WEIGHTS}&{one}" for one in ("_sort:asc=date", "_sort=-date&_count=1", "_sort=-value-quantity", "_=1234")),
+    *(f"Observation?patient=bea&{one}" for one in ("component-code=8480-6", "date=sa2022-06&date=eb2024-02")),
+    *(f"Observation?patient=bea&{one}" for one in ("_tag:not=urn:example:tag|lis", "_summary=data", "_text=x")),
+    "Observation?patient=bea&component-code-value-quantity=8480-6$gt120",
+    "Observation?patient=bea&code:not-in=urn:example:heights",
+    "Observation/potassium/$meta",
+    "Practitioner/north/_history",
+    "Patient/bea/_history?_since=2001-01-01T00:00:00Z",
+    "Encounter/bea-stay/$everything",
+    "Encounter/bea-stay/Observation",
+    "?_type=Observation&patient=bea",
+    "Patient?name:contains=alk",
+    "Encounter?_id=bea-stay&_include=*",
+    "Patient?_id=bea&_revinclude=Encounter:patient&_revinclude:iterate=Observation:encounter",
+    "MedicationAdministration?patient=bea&_include=MedicationAdministration:request"
+    "&_include:iterate=MedicationRequest:medication",
+    "Location?_id=north&_revinclude=Encounter:location",
+    "Patient?general-practitioner=Practitioner/north",
+    f"Patient?identifier={MRN}|M-bea,{MRN}|M-carl",
+    "Group?_id=panel&_include=Group:member",
+    "Device?identifier=urn:example:serial|m1",
+    "Appointment?actor=Practitioner/north&_include=Appointment:actor",
+    "Slot?schedule.actor=Practitioner/north&status=free&_include=Slot:schedule&_include:iterate=Schedule:actor",
+    "Schedule?_id=clinic&_revinclude=Slot:schedule",
+    "Observation?encounter.location=Location/north",
+    "Encounter?location.name=North",
+    "Patient?_has:Group:member:_id=panel",
+    f"Patient?_has:Encounter:patient:_has:Observation:encounter:code={POTASSIUM}",
+    "Task?owner:Practitioner.identifier=urn:example:staff|north",
+)
+"""More requests of the same kinds. HAPI finds something for each, or refuses it."""
 EXPORTS = {
     "_type=Patient,Task": {"Patient/bea", "Patient/carl", "Task/bea-task", "Task/carl-task"},
     "_type=CareTeam&_outputFormat=application/fhir+ndjson": {"CareTeam/bea-team", "CareTeam/carl-team"},
@@ -138,6 +170,27 @@ async def test_a_read_finds_what_hapi_finds(hapi: Server, gateway: Server, group
         assert found[_IN_A_PERIOD].pop()["resourceType"] == "OperationOutcome"
     different = [path for path in expected if found[path] != expected[path]]
     assert not different, "\n".join(f"{path}: {found[path]!s:.300}, not {expected[path]!s:.300}" for path in different)
+
+
+async def test_further_reads_find_what_hapi_finds(hapi: Server, gateway: Server) -> None:
+    answers = {path: (await gateway.get(path), await hapi.get(path)) for path in FURTHER_READS}
+    different = [f"{path}: {x!s:.300}, not {y!s:.300}" for path, (x, y) in answers.items() if x != y or not y]
+    assert not different, "\n".join(different)
+
+
+async def test_lastn_finds_what_a_sorted_search_finds_at_hapi(hapi: Server, gateway: Server) -> None:
+    """HAPI's own `$lastn` needs a full-text index."""
+    latest = (await hapi.get(f"{_WEIGHTS}&_sort=-date"))[:2]
+    assert await gateway.get(f"Observation/$lastn?patient=bea&code={WEIGHT}&max=2") == latest[::-1]
+
+
+async def test_pages_have_the_links_and_the_encoding_that_they_have_at_hapi(hapi: Server, gateway: Server) -> None:
+    found = []
+    for server in (hapi, gateway):
+        first = (await server.send("GET", f"{_WEIGHTS}&_sort=date&_count=1")).json()
+        second = await server.send("GET", next(one["url"] for one in first["link"] if one["relation"] == "next"))
+        found.append(({one["relation"] for one in second.json()["link"]}, second.headers["content-encoding"]))
+    assert found[0] == found[1]
 
 
 async def test_an_operation_can_be_posted(hapi: Server, gateway: Server) -> None:

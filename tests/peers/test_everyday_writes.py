@@ -1,6 +1,7 @@
 """The writes and formats of everyday applications have the same effect through the gateway as at HAPI's JPA server.
 
-The patient consents to everything, the default policy lets staff read a new patient, and results may be deleted.
+The patient consents to everything, the default policy lets staff read a new patient, results may be deleted, and
+the directory may be written.
 """
 
 import json
@@ -34,6 +35,7 @@ WRITES: list[Callable] = []
 async def gateway(jpa_url: str, tmp_path: Path) -> AsyncIterator[Server]:
     load(jpa_url, [*ward.records(), ward.record("Patient/erik", identifier=[{"system": MRN, "value": "M-erik"}])])
     settings = {"rules": 3, "parameters": {"default_policy": "basic-normal"}, "delete": {"types": ["Observation"]}}
+    settings |= {"directory_writes": ["Device", "Medication", "Practitioner", "Slot"], "versioned_locations": True}
     async with place_in(tmp_path, jpa_url, **settings) as place:
         for patient in (*ward.PATIENTS, "erik"):
             place.enrol(patient)
@@ -194,6 +196,29 @@ async def every_method_in_one_bundle(server: Server, key: str) -> object:
         others = entry("PATCH", second, patch), entry("POST", "Observation", result(key)), entry("GET", "Patient/erik")
         found.append(await transact(server, update, *others, kind=kind))
     return found, sorted(one["status"] for one in await stored(server, key))
+
+
+@row
+async def entries_that_are_named_like_stored_records(server: Server, key: str) -> object:
+    stay, measured = visit(key, ERIK) | {"id": "bea-stay"}, result(key, encounter=to("Encounter/bea-stay"))
+    statuses = await transact(
+        server, entry("POST", "Encounter", stay, "Encounter/bea-stay"), entry("POST", "Observation", measured)
+    )
+    return statuses, [one["encounter"] == to("Encounter/bea-stay") for one in await stored(server, key)]
+
+
+@row
+async def prescription_with_its_medication(server: Server, key: str) -> object:
+    drug = f"urn:uuid:{uuid4()}"
+    order = new("MedicationRequest", key, subject=ERIK, medicationReference=to(drug))
+    return await transact(
+        server, entry("POST", "Medication", new("Medication", key), drug), entry("POST", "MedicationRequest", order)
+    )
+
+
+@row
+async def location_of_a_new_record(server: Server, key: str) -> object:
+    return (await server.send("POST", "Observation", result(key))).headers["location"].split("/")[-2:]
 
 
 @row

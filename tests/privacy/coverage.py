@@ -9,7 +9,7 @@ from tests.privacy.oracle.steps import Ask, Interrupted
 from tests.privacy.runner import Result
 
 _NEVER_SHOW_RECORDS = ("/metadata", "/.well-known/smart-configuration", "DELETE /$export/{job}")
-_NEVER_SHOW_RECORDS += ("/${operation}", "/Patient/{id}/{type}")
+_NEVER_SHOW_RECORDS += ("/${operation}", "/{owner}/{id}/{type}", "GET /", "GET (base)")
 """The ends of the routes that cannot meet a patient's record."""
 _MAIN_MODES = ("overlay", "vault")
 """The other modes combine the same routes and sources, and have fewer cases."""

@@ -40,6 +40,7 @@ def _form(ask):
     """Return what decides which routes a request takes."""
     query = ask.query
     form = [getattr(query, name, None) for name in ("method", "level", "what", "deletes", "in_transaction")]
+    form += [bool(getattr(query, name, None)) and repr(getattr(query, name)) for name in ("latest", "meta_by")]
     if isinstance(query, queries.Read):
         form += [query.name.startswith("Binary"), bool(query.version)]
     if isinstance(query, queries.Update) and not query.in_transaction:
@@ -93,6 +94,9 @@ def test_everything_in_the_capability_statement_has_a_generator(mode):
     for part in (server, *server["resource"]):
         assert {_INTERACTIONS[one["code"]] for one in part.get("interaction", ())} <= used
         for operation in part.get("operation", ()):
+            if operation["name"] == "meta":
+                assert "GET /{type}/{id}/$meta" in used
+                continue
             if part.get("type") in FURTHER_DIRECTORY:  # These share a route, and return no patient's record.
                 assert "GET /{type}/${operation}" in used
                 continue

@@ -138,8 +138,9 @@ async def _ask(connection: Connection, pid: bytes, vault: str) -> "list[AccessDe
 
 def _row(connection: Connection, detail: "AccessDetail") -> dict[str, Any]:
     from p2pledger.audit import words
+    from p2pledger.audit.access_details import action_of
 
-    who, what = detail.requestor, _WHAT.get(detail.action, detail.action)
+    who, what = detail.requestor, _WHAT.get(detail.action, action_of(detail))
     notes = {"done": "", "refused": " (refused)", "unknown": " (result unknown)"}
     return {
         "when": moment(detail.time_ms),

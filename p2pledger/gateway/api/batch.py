@@ -16,7 +16,10 @@ from p2pledger.gateway.writes.sent_bundles import SentEntry
 from p2pledger.http.errors import FHIR_JSON
 
 _ENTRIES_AT_ONCE = 4
-_BUNDLE_HEADERS = (b"content-length", b"content-type", b"content-encoding", b"transfer-encoding", b"accept")
+_BUNDLE_HEADERS = (
+    *(b"content-length", b"content-type", b"content-encoding", b"transfer-encoding"),
+    *(b"accept", b"accept-encoding"),
+)
 
 
 @dataclass(slots=True)
@@ -49,9 +52,9 @@ class BatchDispatcher:
             return {"type": "http.request", "body": data, "more_body": False}
 
         fault = NOT_FOUND
-        for route in self.routes:
+        for route in (one for one in self.routes if one.path.strip("/") != self.path.strip("/")):  # No nested batches.
             match, more = route.matches(scope)
-            if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # Batches cannot be nested.
+            if match is Match.FULL:
                 response: Response = await route.endpoint(Request({**scope, **more}, receive))
                 if isinstance(response, StreamedResponse) and entry.request.method != "HEAD":
                     return Response(TOO_LARGE_TO_EMBED.body, TOO_LARGE_TO_EMBED.status, media_type=FHIR_JSON)

@@ -18,7 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
-from p2pledger.gateway.api.responses.formats import formatted, media_type_for
+from p2pledger.gateway.api.responses.formats import compressed, formatted, media_type_for
 from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
 from p2pledger.gateway.api.streaming import StreamedResponse, one_by_one, time_limit_s
 from p2pledger.gateway.config import LimitsSection
@@ -90,7 +90,7 @@ class Middleware:
                 with trio.move_on_after(limit_s) as timeout:
                     reply = await handler(request)
                 if not timeout.cancelled_caught:  # A write has happened by now, so the time limit no longer applies.
-                    return await formatted(request, reply, media_type)
+                    return await compressed(request, await formatted(request, reply, media_type))
             return await _refusal(request, TOO_SLOW)
         except ClientDisconnect:
             return refusal_reply(_DISCONNECTED)

@@ -1,4 +1,4 @@
-"""Serve the operations on encounters, compositions and terminology, and refuse the other ways to read with a reason."""
+"""Serve the operations on records and terminology, and route the other ways to read to their refusals."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -9,25 +9,18 @@ from starlette.routing import Route
 from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.handlers import Authenticate
 from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.refusals import NO_COMPARTMENT, NO_SYSTEM_SEARCH, no_operation
 from p2pledger.gateway.api.responses.bundles import composed_reply, page_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
-from p2pledger.gateway.api.responses.resources import document_reply
+from p2pledger.gateway.api.responses.resources import document_reply, meta_reply
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.r4 import TERMINOLOGY
-from p2pledger.gateway.requests import unsupported, valid_id
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.gateway.requests import require, unsupported, valid_id
+from p2pledger.http.errors import RequestError
 
-NO_TYPE_HISTORY = Fault(
-    400, "not-supported", "Only a single record has a history here. To find changed records, search by _lastUpdated."
-)
-_NO_OPERATION = Fault(400, "not-supported", "This operation is not supported. GET metadata lists those that are.")
-_NO_COMPARTMENT = Fault(
-    400,
-    "not-supported",
-    "Compartment searches are not supported. Write Patient/ID/Observation as Observation?patient=ID.",
-)
+_COMPARTMENTS = ("Device", "Encounter", "Patient", "Practitioner", "RelatedPerson")
 _ABOUT_THE_FORMAT = ("_format", "_pretty")
 
 
@@ -42,16 +35,19 @@ class RecordOperations:
         """Return the routes below a path. The last two match any operation, so all others must come before them."""
         handlers: list[tuple[list[str], str, Handler]] = [
             (["GET", "POST"], "/Encounter/{id}/$everything", self._encounter),
-            (["GET"], "/Composition/{id}/$document", self._document),
+            (["GET", "POST"], "/Composition/{id}/$document", self._document),
+            (["GET", "POST"], "/Observation/$lastn", self._last_n),
+            (["GET", "POST"], "/{type}/{id}/$meta", self._meta),
             (["GET", "POST"], "/{type}/${operation}", self._terminology),
             (["GET", "POST"], "/{type}/{id}/${operation}", self._terminology),
         ]
         return [Route(path + at, middleware.wrap(handler, at), methods=methods) for methods, at, handler in handlers]
 
-    def compartment_route(self, path: str, middleware: Middleware) -> Route:
-        """Return the route that refuses a compartment search. It must come after all others."""
-        where = "/Patient/{id}/{type}"
-        return Route(path + where, middleware.wrap(self._compartment, where), methods=["GET"])
+    def refusing_routes(self, path: str, middleware: Middleware) -> list[Route]:
+        """Return the routes that refuse to search a compartment or all types. They must come after all others."""
+        handlers: dict[str, Handler] = {"/{owner}/{id}/{type}": self._compartment, "/": self._all_types}
+        handlers |= {"": self._all_types} if path else {}
+        return [Route(path + at, middleware.wrap(handler, at), methods=["GET"]) for at, handler in handlers.items()]
 
     async def _encounter(self, request: Request) -> HttpReply:
         identifier = valid_id(request.path_params["id"])
@@ -62,15 +58,32 @@ class RecordOperations:
 
     async def _document(self, request: Request) -> HttpReply:
         identifier, query = valid_id(request.path_params["id"]), await self.authenticate(request, "Composition", "r")
-        for name, value in request.query_params.multi_items():
+        for name, value in await arguments_of(request):
             if name not in _ABOUT_THE_FORMAT and (name, value) != ("persist", "false"):
                 raise unsupported(name)
         return composed_reply(self.reads.urls, await self.reads.document(query, identifier), query.now_ms)
 
+    async def _last_n(self, request: Request) -> HttpReply:
+        pages = await self.reads.pages(await self.authenticate(request, "Observation", "s"))
+        if CURSOR in request.query_params:
+            return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
+        return page_reply(self.reads.urls, await pages.last_n(await arguments_of(request)))
+
+    async def _meta(self, request: Request) -> HttpReply:
+        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
+        require(self.reads.interface, kind, "read")
+        if self.reads.interface.types[kind].source not in ("chart", "directory"):
+            raise no_operation("meta")
+        query = await self.authenticate(request, kind, "r")
+        for name, _ in await arguments_of(request):
+            if name not in _ABOUT_THE_FORMAT:
+                raise unsupported(name)
+        return meta_reply(self.reads.urls, await self.reads.read(query, kind, identifier))
+
     async def _terminology(self, request: Request) -> HttpReply:
         kind, name = request.path_params["type"], request.path_params["operation"]
         if name not in TERMINOLOGY.get(kind, ()) or name not in self.reads.interface.operations.get(kind, ()):
-            raise RequestError(_NO_OPERATION)
+            raise no_operation(name)
         ids = [valid_id(request.path_params["id"])] if "id" in request.path_params else []
         query = await self.authenticate(request, kind, "r")
         arguments = [one for pair in await arguments_of(request) for one in _in_a_url(*pair)]
@@ -78,7 +91,10 @@ class RecordOperations:
 
     async def _compartment(self, request: Request) -> HttpReply:
         is_type = request.path_params["type"] in (*self.reads.interface.types, "*")
-        raise RequestError(_NO_COMPARTMENT if is_type else NOT_FOUND)
+        raise RequestError(NO_COMPARTMENT if is_type and request.path_params["owner"] in _COMPARTMENTS else NOT_FOUND)
+
+    async def _all_types(self, request: Request) -> HttpReply:
+        raise RequestError(NO_SYSTEM_SEARCH)
 
 
 def _in_a_url(name: str, value: str) -> Iterator[tuple[str, str]]:

@@ -16,7 +16,8 @@ from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware, without_trailing_slash
-from p2pledger.gateway.api.record_operations import NO_TYPE_HISTORY, RecordOperations
+from p2pledger.gateway.api.record_operations import RecordOperations
+from p2pledger.gateway.api.refusals import NO_TYPE_HISTORY, require_type
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.files import binary_reply
 from p2pledger.gateway.api.responses.metadata import (
@@ -43,7 +44,7 @@ from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
-from p2pledger.http.errors import RequestError
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
@@ -52,6 +53,7 @@ _PROVIDER_S = 2.0
 """How long `metadata` waits for the identity provider. Clients request it before anything else."""
 _FORM_BYTES_MAX = 64 * 1024
 _APPLICATION_MAX = 256
+_NO_CARE_DATES = Fault(400, "not-supported", "start and end cannot be applied. Search each type by date instead.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,7 @@ class FhirApi:
     details: DetailQueue | None = None
     """The queue for access details. None in a patient's own gateway, which records none."""
     file_space: FileSpace = field(default_factory=FileSpace)
+    has_versioned_locations: bool = False
 
     def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
@@ -97,7 +100,7 @@ class FhirApi:
         if self.consents is not None:
             accounting, others = "/Patient/{id}/$accounting", RecordOperations(self.reads, self._authenticate)
             own = Route(path + accounting, middleware.wrap(self.accounting, accounting), methods=["GET"])
-            found = [own, *others.routes(path, middleware), *found, others.compartment_route(path, middleware)]
+            found = [own, *others.routes(path, middleware), *found, *others.refusing_routes(path, middleware)]
         posted = "/{type}/_search"
         found.insert(0, Route(path + posted, middleware.wrap(self.search, posted), methods=["POST"]))
         operations = {"/DocumentReference/$docref": self.docref, "/Patient/{id}/$everything": self.everything}
@@ -109,7 +112,13 @@ class FhirApi:
         batches = BatchDispatcher(path, self.reads.urls.base)
         if self.reads.writes is not None and self.consents is not None:
             writing = WriteRoutes(
-                self._authenticate, self.reads, self.reads.writes, self.consents, batches, self.file_space
+                self._authenticate,
+                self.reads,
+                self.reads.writes,
+                self.consents,
+                batches,
+                self.file_space,
+                self.has_versioned_locations,
             )
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [
@@ -168,6 +177,7 @@ class FhirApi:
 
     async def search(self, request: Request) -> HttpReply:
         kind = request.path_params["type"]
+        require_type(kind)
         require(self.reads.interface, kind, "search-type")
         pages = await self.reads.pages(await self._authenticate(request, kind, "s"))
         if CURSOR in request.query_params:
@@ -185,6 +195,8 @@ class FhirApi:
         if CURSOR in request.query_params:
             return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
         given = await arguments_of(request)
+        if preference(request, "handling") == "strict" and any(name in ("start", "end") for name, _ in given):
+            raise RequestError(_NO_CARE_DATES)
         return page_reply(self.reads.urls, await pages.everything(request.path_params["id"], given))
 
     async def docref(self, request: Request) -> HttpReply:

@@ -15,22 +15,23 @@ from p2pledger.fhir.pcf import BYTES_MAX
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.refusals import require_type
 from p2pledger.gateway.api.responses.bundles import batch_reply, failed_read_reply, transaction_reply
 from p2pledger.gateway.api.responses.files import outcomes_of, stored_file_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, own_resource_reply
-from p2pledger.gateway.api.responses.writes import WriteReply, deleted_reply, waiting_reply
+from p2pledger.gateway.api.responses.writes import WriteReply, deleted_reply, waiting_reply, with_versioned_location
 from p2pledger.gateway.api.uploads import TOO_LARGE_FOR_A_BATCH, receive_binary, receive_resource
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_METHOD
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.requests import require, unsupported, valid_id
+from p2pledger.gateway.requests import unsupported, valid_id
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, received_file, submission
-from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction
+from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction, with_temporary_ids
 from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
-from p2pledger.gateway.writes.transaction_entries import INTERACTIONS, PERMISSIONS
+from p2pledger.gateway.writes.transaction_entries import PERMISSIONS, require_write
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -47,6 +48,7 @@ class WriteRoutes:
     consents: ConsentHandler
     batches: BatchDispatcher
     file_space: FileSpace
+    has_versioned_locations: bool
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
@@ -80,7 +82,8 @@ class WriteRoutes:
         """Change the record that the URL names by its id or by a search, or create one."""
         kind, named = request.path_params["type"], request.path_params.get("id")
         identifier = None if named is None else valid_id(named)
-        require(self.reads.interface, kind, INTERACTIONS[method])
+        require_type(kind)
+        require_write(self.reads.interface, kind, method)
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (method != "POST")))
         if self.reads.interface.types[kind].source == "ledger":
             return await self._write_consent(method, request, identifier)
@@ -93,7 +96,7 @@ class WriteRoutes:
         stored = await self.records.write(query, WriteRequest(method, kind, identifier, data, match, condition))
         if method == "DELETE":
             return deleted_reply()
-        reply = WriteReply(self.reads.urls, kind, stored, is_create=method == "POST")
+        reply = WriteReply(self.reads.urls, kind, stored, method == "POST", self.has_versioned_locations)
         return await self._preferred_reply(request, query, data, reply)
 
     async def create_binary(self, request: Request) -> HttpReply:
@@ -107,7 +110,8 @@ class WriteRoutes:
         binary, upload = await receive_binary(request, self.file_space)
         token, file = await received_file(binary, upload.long_files, upload.scratch)
         sent = WriteRequest("POST", "Binary", data=json.dumps(binary).encode())
-        reply = WriteReply(self.reads.urls, "Binary", await self.records.write(query, sent, {token: file}), True)
+        stored = await self.records.write(query, sent, {token: file})
+        reply = WriteReply(self.reads.urls, "Binary", stored, True, self.has_versioned_locations)
         return stored_file_reply(reply, binary, file, preference(request, "return"))
 
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
@@ -138,8 +142,10 @@ class WriteRoutes:
             return batch_reply(await self.batches.answer(request, SentBundle.parse(upload.data).entry))
         bases = [*filter(None, (self.reads.urls.base, self.reads.urls.upstream, self.reads.directory.people))]
         sent = await submission(upload.data, upload.long_files, upload.scratch, bases)
-        entries, writes = split_transaction(sent.data)
+        entries, writes = split_transaction(with_temporary_ids(sent.data))
         stored = () if writes is None else await self.records.transact(query, writes, sent.files)
+        if self.has_versioned_locations:
+            stored = [*map(with_versioned_location, stored)]
         read = await self.batches.answer(request, [one for one in entries if one.request.is_read])
         # Writes cannot be undone, so after them a read that fails does so in its own entry.
         if writes is None and (failed := [one for one in read if one.status_code >= 400]):

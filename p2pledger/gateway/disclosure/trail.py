@@ -46,7 +46,7 @@ class LogEntry:
 
 @dataclass(slots=True)
 class Change:
-    """One record that a request is about to create or update."""
+    """One record that a request is about to create, update or delete."""
 
     pid: bytes | None
     """None for a patient who is not on the ledger, and so has no log."""
@@ -56,6 +56,7 @@ class Change:
     id: bytes = field(default_factory=lambda: secrets.token_bytes(16))
     result: Result | None = None
     """What became of this record, if the writer knows that separately from the rest of the request."""
+    is_deletion: bool = False
 
 
 def result_of(fault: Fault) -> Result:
@@ -121,10 +122,13 @@ class Trail:
 
     async def _changed(self, changes: Sequence[Change], result: Result) -> None:
         if self.origin is not None:
-            details = [(one, self._detail(one.pid, one.action, (one.name[:NAME_MAX],))) for one in changes if one.pid]
-            await self._keep(
-                [replace(detail, id=Bytes16(one.id), result=one.result or result) for one, detail in details]
-            )
+            await self._keep([self._change_detail(one.pid, one, result) for one in changes if one.pid])
+
+    def _change_detail(self, pid: bytes, change: Change, result: Result) -> AccessDetail:
+        detail = self._detail(pid, change.action, (change.name[:NAME_MAX],))
+        if change.is_deletion and not self.request.startswith("DELETE "):  # It is an entry of a transaction.
+            detail = replace(detail, request=truncate(f"DELETE {change.name.partition('/_history/')[0]}"))
+        return replace(detail, id=Bytes16(change.id), result=change.result or result)
 
     def _detail(self, pid: bytes, action: Action, names: tuple[str, ...]) -> AccessDetail:
         assert self.origin is not None

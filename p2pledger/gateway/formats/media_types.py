@@ -44,6 +44,11 @@ def negotiate(accepted: str, sent: str = "", others: Collection[str] = ()) -> st
     return FHIR_JSON if "*/*" in others else None
 
 
+def accepts_gzip(header: str) -> bool:
+    """Return whether an `Accept-Encoding` header names gzip."""
+    return any(bare(part) == "gzip" and _quality(part) > 0 for part in header.split(","))
+
+
 def _quality(part: str) -> float:
     found = _QUALITY.search(part)
     return 1.0 if found is None else float(found[1])

@@ -20,6 +20,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE
 from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.operations.joins import JoinedSearch
+from p2pledger.gateway.operations.last_n import LAST_N, MAX, NOT_LAST_N, latest, require_last_n
 from p2pledger.gateway.operations.record_graphs import around_encounter
 from p2pledger.gateway.operations.related import RelatedRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
@@ -29,7 +30,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
-from p2pledger.gateway.search.paging import Parameters, Slice
+from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
@@ -78,6 +79,7 @@ class ReleasedPage:
     """Whether the client asked for lenient handling, and a parameter was ignored."""
     is_list: bool = False
     """Whether staff have searched without naming one patient, so that whole patients may be missing."""
+    previous_url: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,20 @@ class SearchPages:
 
     async def search(self, resource_type: str, given: Parameters, *, is_strict: bool) -> ReleasedPage:
         """Return the first page of a search."""
+        first, has_ignored = await self._start(resource_type, given, is_strict=is_strict)
+        return replace_field(await self._page(first), has_ignored=has_ignored)
+
+    async def last_n(self, given: Parameters) -> ReleasedPage:
+        """Return the first page of a patient's latest observations of each code, among those the reader may see."""
+        require_last_n(given)
+        first, _ = await self._start("Observation", [pair for pair in given if pair[0] != MAX], is_strict=True)
+        if first.patient is None or first.joins:
+            raise RequestError(NOT_LAST_N)
+        parameters = (*first.parameters, (MAX, dict(given).get(MAX, "1")))
+        return await self._page(replace(first, path=("Observation", LAST_N), parameters=parameters))
+
+    async def _start(self, resource_type: str, given: Parameters, *, is_strict: bool) -> tuple[PageCursor, bool]:
+        """Return the cursor of a search's first page, and whether a parameter was ignored."""
         relative = [(name, self._relative(resource_type, name, value)) for name, value in given]
         in_token = self.query.caller.patient
         search = parse(
@@ -107,7 +123,7 @@ class SearchPages:
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
         first = replace(first, is_list=search.is_list, is_strict=is_strict)
-        return replace_field(await self._page(first), has_ignored=bool(search.ignored))
+        return first, bool(search.ignored)
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's whole chart, as far as the reader may see it."""
@@ -205,7 +221,8 @@ class SearchPages:
         marks = (*cursor.included, *(_name_hash(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
         following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
         offset = [("_offset", str(cursor.start))] if is_first and cursor.start else []
-        own = self.urls.url(cursor.path, [*cursor.self_parameters, *offset])
+        size = [("_count", str(cursor.count))] if cursor.count not in (0, PAGE) else []
+        own = self.urls.url(cursor.path, [*cursor.self_parameters, *size, *offset])
         entry = LogEntry(_action(cursor), own, may_name_others=_is_across_charts(cursor))
         released = await gate.release(self.query, entry, page.with_warnings(included.warnings), new)
         if released.total is None and not cursor.count:
@@ -218,7 +235,15 @@ class SearchPages:
             is_history=cursor.path[-1] == "_history",
             has_provenance=page.is_merged or cursor.path[-1] == "$everything",
             is_list=cursor.is_list and not self.query.caller.is_patient,
+            previous_url=self._previous_url(cursor),
         )
+
+    def _previous_url(self, cursor: PageCursor) -> str | None:
+        """Return the link to the page before. The pages of `$everything` depend on earlier ones, and have none."""
+        if not 0 < cursor.count <= cursor.start or cursor.path[-1] == "$everything":
+            return None
+        before = replace(cursor, start=cursor.start - cursor.count)
+        return self.urls.url(cursor.path, [(CURSOR, self.cursors.seal(before))])
 
     async def _results(self, cursor: PageCursor, part: Slice) -> Page:
         resource_type = cursor.types[0]
@@ -227,6 +252,11 @@ class SearchPages:
         if (cursor.path[0], cursor.path[-1]) == ("Encounter", "$everything"):
             named = [value for _, value in cursor.parameters]
             return await around_encounter(self._no_includes(), cursor.path[1], named, part)
+        if cursor.path[-1] == LAST_N and cursor.patient is not None:
+            *filters, (_, most) = cursor.parameters
+            found = await self.records.search(self.query, cursor.types, cursor.patient, filters, WHOLE)
+            chosen = gate.select_granted(self.query, latest(found.records, int(most)), part)
+            return replace_field(chosen, warnings=found.warnings, is_merged=found.is_merged)
         if cursor.joins:
             return await self._joined(cursor, part)
         served = self.interface.types.get(resource_type)
@@ -288,7 +318,7 @@ class SearchPages:
 def _action(cursor: PageCursor) -> Action:
     if cursor.path[-1] == "_history":
         return "history-instance"
-    return "operation" if cursor.path[-1] == "$everything" else "search-type"
+    return "operation" if cursor.path[-1].startswith("$") else "search-type"
 
 
 def _is_across_charts(cursor: PageCursor) -> bool:
@@ -297,7 +327,7 @@ def _is_across_charts(cursor: PageCursor) -> bool:
 
 def _require_only(given: Parameters, known: Sequence[str]) -> None:
     for name, _ in given:
-        if name not in (*known, "_format", "_pretty", "_total"):
+        if name not in (*known, "_format", "_pretty", "_total", "_"):
             raise unsupported(name)
 
 

@@ -83,6 +83,15 @@ class DirectoryRecords:
             raise RequestError(WRONG_PATIENT)
         return await self.versions([item], is_current=len(path) == 2)
 
+    async def history(self, *path: str) -> DirectoryResults:
+        """Read all versions of a record."""
+        items = await self.upstream.search((*path, "_history"))
+        if not items:
+            raise RequestError(NOT_FOUND)
+        if any(name_of(one) != "/".join(path) for one in items):
+            raise RequestError(WRONG_PATIENT)
+        return await self.versions(items, is_current=False)
+
     async def versions(self, items: Sequence[ExtractedResource], *, is_current: bool) -> DirectoryResults:
         """Return the versions of one record: public if all are, and none if one of them is in a chart."""
         current = [] if is_current else await read_if_exists(self.upstream, name_of(items[0]))

@@ -100,6 +100,11 @@ class OverlayReader:
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions that the reader may see. Raise as `read` does."""
+        if path[0] in DIRECTORY:
+            await self._require_staff_or_patient(query)
+            found = await self.directory.history(*path)
+            versions = _with_unique_keys(await self._grant_directory_records(query, found))
+            return _require_records(gate.select_granted(query, versions))
         requester = await self.authoriser.requester(query)
         try:
             items = await self.upstream.search((*path, "_history"))

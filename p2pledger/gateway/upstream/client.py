@@ -52,6 +52,9 @@ SEARCH_REFUSED = Fault(
 FORBIDDEN_UPSTREAM = Fault(403, "forbidden", "The upstream server does not allow the gateway to read this type.")
 _THROTTLED = Fault(429, "throttled", "The upstream server is receiving too many requests. Try again later.", retry_s=10)
 _UNAVAILABLE = Fault(503, "transient", "The upstream server is temporarily unavailable.", retry_s=10)
+_OPTIONAL_MODIFIER = re.compile(r"(?::|%3A)(?:contains|of-type|missing|text)=")
+"""The modifiers that HAPI can have switched off, which it says with status 405."""
+_MODIFIER_OFF = Fault(405, "not-supported", "The upstream server has switched off a modifier of this search.")
 _FAULTS = {
     400: SEARCH_REFUSED,
     403: FORBIDDEN_UPSTREAM,
@@ -482,6 +485,8 @@ class Upstream:
                 raise RequestError(NO_UPSTREAM, _UNAUTHORISED)
             if status in (400, 403) and _is_standing_refusal(body, self.traits.standing_notices):
                 raise Withheld(_FAULTS[status])
+            if status == 405 and _OPTIONAL_MODIFIER.search(url):
+                raise RequestError(_MODIFIER_OFF)
             if status not in REDIRECTS:
                 raise RequestError(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))

@@ -16,7 +16,7 @@ import msgspec
 from p2pledger.fhir.inheritance import identifiers_of, links, sources
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.config import DeleteSection
+from p2pledger.gateway.config import OverlaySection
 from p2pledger.gateway.disclosure.grants import Basis, GrantedRecord, versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change, result_of
@@ -32,8 +32,9 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.writes.conditions import ConditionLocks, Conditions, for_each
 from p2pledger.gateway.writes.documents import check_replacements, copied_numbers
+from p2pledger.gateway.writes.next_version import next_version
 from p2pledger.gateway.writes.overlay_deletes import DeleteRules, sees_whole_chart
-from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS, DirectoryRules
+from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS, DirectoryRules, require_no_new_access
 from p2pledger.gateway.writes.overlay_files import FileRules
 from p2pledger.gateway.writes.overlay_patients import PatientWriter
 from p2pledger.gateway.writes.patching import patched
@@ -114,8 +115,13 @@ class OverlayWriter:
     records: OverlayReader
     base: str
     """The gateway's public base URL."""
-    deletes: DeleteSection = field(default_factory=DeleteSection)
+    settings: OverlaySection
     _locks: ConditionLocks = field(default_factory=ConditionLocks)
+
+    @property
+    def interface(self) -> Interface:
+        """The interface with the writes that the organisation has allowed."""
+        return OVERLAY.allowing(deletes=self.settings.delete.types, directory_writes=self.settings.directory_writes)
 
     @property
     def _patients(self) -> PatientWriter:
@@ -153,7 +159,7 @@ class OverlayWriter:
         """Pass a transaction upstream, and return each entry's status, location and version if all are stored."""
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
-        interface, sent = OVERLAY.with_deletes(self.deletes.types), SentBundle.parse(self._with_upstream_urls(data))
+        interface, sent = self.interface, SentBundle.parse(self._with_upstream_urls(data))
         requests = [write_request(one, interface, self.upstream.base) for one in sent.entry]
         async with self._locks.holding(requests, self.upstream.bases):
             plan = await self._plan(query, requests)
@@ -184,9 +190,9 @@ class OverlayWriter:
         return results
 
     async def _change(self, write: _Write) -> Change:
-        """Describe a write for the patient's log. Released programs know no deletion there, so it is an update."""
+        """Describe a write for the patient's log."""
         pid = await self.directory.pid(write.patient) if write.patient and not write.creates_patient else None
-        return Change(pid, "create" if write.is_create else "update", write.request.url)
+        return Change(pid, "create" if write.is_create else "update", write.request.url, is_deletion=write.item is None)
 
     async def _enrol(self, query: RecordQuery, writes: Sequence[_Write], changes: Sequence[Change]) -> None:
         """Enrol the patients that were written, and log the records that were created with a new one.
@@ -240,7 +246,7 @@ class OverlayWriter:
             return await self._check_create(conditions, request, new, siblings)
         if request.method == "DELETE":
             (earlier,) = (await self.records.read(query, kind, identifier)).items
-            patient = await DeleteRules(self.records, self.deletes).check(query, earlier)
+            patient = await DeleteRules(self.records, self.settings.delete).check(query, earlier)
             return _Write(_replacing("DELETE", earlier, request.match, None), None, patient)
         if request.method == "PATCH":
             record, request = await patched(self.records, query, request)
@@ -253,7 +259,7 @@ class OverlayWriter:
             if kind == "Patient" and request.match is None and await self._patients.is_free(query, identifier):
                 return await self._check_create(conditions, request, new, siblings)
             (record,) = (await self.records.read(query, kind, identifier)).records
-        return await self._check_update(conditions, record, item, request.match)
+        return await self._check_update(conditions, record, next_version(record.item, item), request.match)
 
     async def _check_create(
         self, conditions: Conditions, request: WriteRequest, new: Collection[str], siblings: Mapping[str, str | None]
@@ -329,7 +335,9 @@ class OverlayWriter:
         if patient is None:
             named = {*_references(item.resource, kept)}
             stored = {one for one in named if one[0] != _TEMPORARY}
-            await DirectoryRules(self.records).check(query, item, earlier, await self._require_visible(query, stored))
+            rules = DirectoryRules(self.records, self.settings.directory_writes)
+            rules.require_allowed(query, item, earlier)
+            await rules.check(item, earlier, await self._require_visible(query, stored))
             return named - stored
         is_new_patient = item.resource_type == "Patient" and earlier is None
         is_unknown = is_new_patient or (is_staff and await self.directory.pid(patient) is None)
@@ -337,6 +345,7 @@ class OverlayWriter:
             await self._patients.check(query, item, earlier)
         elif not query.is_about(patient) or (is_unknown and patient not in new_patients):
             raise RequestError(DENIED)
+        await require_no_new_access(self.records, query, patient, item, earlier)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
         if not is_unknown or is_new_patient:  # The chart of a patient whom this transaction creates is empty.
             await self._require_identified(conditions, patient, item, [one for one in new if "|" in one[1]])

@@ -1,9 +1,11 @@
 """Parse the `transaction` and `batch` Bundles that clients send."""
 
 from typing import Literal
+from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
+from p2pledger.gateway.editing import objects_in
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import prepared
 
@@ -64,6 +66,34 @@ def split_transaction(data: bytes) -> tuple[list[SentEntry], bytes | None]:
     if len(writes) == len(entries):
         return entries, data
     return entries, msgspec.json.encode(SentBundle("transaction", writes)) if writes else None
+
+
+def with_temporary_ids(data: bytes) -> bytes:
+    """Return a transaction whose entries refer to its new records by `urn:uuid:` only. Raises RequestError.
+
+    A new record may also have a `fullUrl` like `Encounter/1`. A reference to that must not reach the stored record
+    with this id. The ids depend only on the request, so that a vault recognises a retry.
+    """
+    entries = _decoded(data).entry
+    created = (one.full_url for one in entries if one.request.method == "POST" and one.full_url)
+    ids = {url: uuid5(NAMESPACE_URL, url).urn for url in created if not url.startswith("urn:")}
+    named = set[str]()
+    for entry in entries if ids else ():
+        try:
+            resource = msgspec.json.Decoder(float_hook=msgspec.Raw).decode(entry.resource or b"{}")
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise RequestError(MALFORMED_BUNDLE) from error
+        base = "".join(part + "/" for part in entry.full_url.split("/")[:-2])  # Relative references start from here.
+        for one in objects_in(resource):
+            address = one.get("reference")
+            if url := isinstance(address, str) and next((x for x in (address, base + address) if x in ids), None):
+                one["reference"], entry.resource = ids[url], msgspec.Raw()
+                named.add(url)
+        if resource and not entry.resource:
+            entry.resource = msgspec.Raw(msgspec.json.encode(resource))
+    for entry in entries:
+        entry.full_url = ids[entry.full_url] if entry.full_url in named else entry.full_url
+    return msgspec.json.encode(SentBundle("transaction", entries)) if named else data
 
 
 def _decoded(data: bytes) -> SentBundle:

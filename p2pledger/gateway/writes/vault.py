@@ -31,6 +31,7 @@ from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, copied_numbers, replaced_documents
+from p2pledger.gateway.writes.next_version import next_version
 from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
@@ -182,7 +183,7 @@ class VaultWriter:
         if before.place == STORED_FILE:
             raise RequestError(_STORED_FILE)
         await self._require_visible(query, patient, sources(item) - sources(before))
-        return _Update(item, patient, earlier)
+        return _Update(next_version(before, item), patient, earlier)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
         item, patient, earlier = update

@@ -11,6 +11,7 @@ from tests.privacy.generators.changes import Changes
 from tests.privacy.generators.charts import ChartBuilder
 from tests.privacy.generators.documents import add_documents
 from tests.privacy.generators.lists import add_lists
+from tests.privacy.generators.operations import add_operations
 from tests.privacy.generators.script import Script
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
 from tests.privacy.oracle.state import MODES, Settings, State
@@ -47,6 +48,8 @@ def generate(mode: str, seed: int) -> Case:
         add_documents(script, changes)
     if seed % 3 == 2:
         add_lists(script)
+    if mode != "at" and seed % 6 == 1:
+        add_operations(script)
     return Case(start, tuple(script.steps), seed)
 
 

@@ -54,6 +54,8 @@ class Conversation:
                 await self._send("POST", "DocumentReference/$docref", _parameters("valueId", [patient]))
             case queries.NextPage(of):
                 await self._follow(await self._send("GET", self._bookmarks.of_queries[of]))
+            case queries.Read(name, meta_by=str(method)):
+                await self._operation(method, f"{self._served_as(name)}/$meta", [])
             case queries.Read():
                 await self._read(query)
             case queries.History(name, shape):
@@ -122,6 +124,9 @@ class Conversation:
             parameters.append(("_include", f"{search.type}:{queries.INCLUDES.get((search.type, search.include), '*')}"))
         if search.revinclude:
             parameters.append(("_revinclude", f"{search.revinclude[0]}:{queries.INCLUDES.get(search.revinclude, '*')}"))
+        if search.latest:
+            arguments = [*parameters, *search.shape, ("max", str(search.latest))]
+            return await self._operation(search.method, "Observation/$lastn", arguments)
         if search.method == "GET":
             return await self._get(search.type, [*parameters, *search.shape])
         form = {"content-type": "application/x-www-form-urlencoded"}

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import trio
 
+from p2pledger.audit.access_details import action_of
 from p2pledger.client.access_marks import stem_of
 from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
@@ -112,7 +113,7 @@ class Custodian:
                 _seconds(one.time_ms),
                 readers.get(one.requestor.did),
                 one.purpose,
-                one.action,
+                action_of(one),
                 tuple("/".join(names.get(part, part) for part in name.split("/")) for name in one.records),
                 frozenset(map(stem_of, one.access_ids)),
             )

@@ -16,7 +16,7 @@ from p2pledger.client.links import Node
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
-from p2pledger.gateway.r4 import DELETABLE
+from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE
 from p2pledger.gateway.serve import run, run_patient_gateway
 from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
@@ -113,6 +113,7 @@ def _settings_file(settings: Settings, site: str) -> dict[str, object]:
         return found | {"mode": "vault", "vault": {"people": addresses.patients(site)}}
     overlay = {"upstream": addresses.upstream(site), "people": addresses.patients(site)}
     overlay["delete"] = {"types": sorted(PATIENT_ELEMENTS.keys() & DELETABLE)}
+    overlay["directory_writes"] = [*MAINTAINABLE]
     if settings.vendor:  # The mocks index at once here, because the oracle allows no delay.
         overlay["server"] = {"profile": settings.vendor, "index_lag_s": 0}
     return found | {"overlay": overlay, "vault": {"merge": settings.mode == "mixed"}}

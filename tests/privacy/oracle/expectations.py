@@ -1,6 +1,7 @@
 """Which records an answer is about, and which of them it must have if the caller may see them."""
 
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 from enum import IntEnum
 from typing import Any
 
@@ -102,6 +103,11 @@ class Oracle(Access):
     def matches(self, caller: Caller, query: queries.Query, located: Collection[str] = ()) -> Needs:
         """Return the records that a query asks for. `located` are those that the caller's searches have shown."""
         match query:
+            case queries.Search(latest=int(most)):  # Which results give way to later ones is left open.
+                found = self.matches(caller, replace(query, latest=None))
+                return _at_most(found, DUE if most >= len(found) else OPTIONAL)
+            case queries.Read(meta_by=str()):
+                return _at_most(self.matches(caller, replace(query, meta_by=None), located), OPTIONAL)
             case queries.Search(type=kind, patient=None):
                 is_directory = kind in (*DIRECTORY, *FURTHER_DIRECTORY)
                 need = DUE if is_directory or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL

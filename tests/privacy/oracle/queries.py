@@ -61,6 +61,8 @@ class Search:
     join: Join | None = None
     iterates: bool = False
     """Whether `include` applies to the included records too."""
+    latest: int | None = None
+    """If given, this is `$lastn` with that `max`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,8 @@ class Read:
     """Whether `If-None-Match` names the current version."""
     wants_content: bool = False
     """Whether a Binary is asked for in its own format."""
+    meta_by: str | None = None
+    """If given, only `$meta` is asked for, by this method."""
 
 
 @dataclass(frozen=True, slots=True)

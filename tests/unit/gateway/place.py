@@ -264,13 +264,13 @@ class Place:
 
 
 def _settings(
-    base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float], delete: Mapping[str, object]
+    base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float], overlay: Mapping[str, object]
 ) -> GatewayConfig:
     return validate_config(
         {
             "base": base,
             "tokens": {"issuer": issuer, "audience": AUDIENCE},
-            "overlay": {"upstream": upstream, "delete": dict(delete)},
+            "overlay": {"upstream": upstream, **overlay},
             "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
             "limits": {"request_s": 120, "decision_s": 60, "upstream_s": 100},
             "leases": dict(leases),
@@ -294,6 +294,8 @@ async def place_in(
     leases: Mapping[str, float] = ASK_EVERY_TIME,
     node_rules: int = 3,
     delete: Mapping[str, object] | None = None,
+    directory_writes: Sequence[str] = (),
+    versioned_locations: bool = False,
     **genesis: Any,
 ) -> AsyncIterator[Place]:
     """The hospital, while the block lasts; everybody's clock is the chain's.
@@ -329,7 +331,9 @@ async def place_in(
             nursery, home, chain, nodes, own, account, now_s, service_port, node.asked, home.layout.office_tables
         )
         told_at = await free_port()
-        settings = _settings(base, issuer.url, upstream, told_at, leases, delete or {})
+        allowed = {"delete": dict(delete or {}), "directory_writes": [*directory_writes]}
+        settings = _settings(base, issuer.url, upstream, told_at, leases, allowed)
+        settings = replace(settings, versioned_locations=versioned_locations)
         welcome = frozenset({homes[1].card.organisation})
         setup = GatewaySetup(own, settings, home.founding, home.card, nodes, custodian, welcome=welcome, now_s=now_s)
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")

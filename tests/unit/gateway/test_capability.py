@@ -28,6 +28,7 @@ INTERACTIONS = {
     "patch": ("PATCH", "/x", 200),
     "delete": ("DELETE", "/x", 204),
 }
+NO_META = ("AuditEvent", "Binary", "Consent", "Subscription")
 OPERATIONS = {
     "Patient": {
         "everything": ("Patient/ann/$everything", 200),
@@ -38,6 +39,7 @@ OPERATIONS = {
     },
     "Group": {"export": ("Group/ward/$export", 403)},
     "DocumentReference": {"docref": ("DocumentReference/$docref?patient=ann", 200)},
+    "Observation": {"lastn": ("Observation/$lastn?code=1", 200)},
     "Composition": {"document": ("Composition/x/$document", 404)},
     "Encounter": {"everything": ("Encounter/x/$everything", 404)},
     "CodeSystem": {name: (f"CodeSystem/x/${name}", 404) for name in ("lookup", "subsumes", "validate-code")},
@@ -91,11 +93,12 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
             if about is not None:
                 place.behind.put(about)
             who = own if about is None else headers
+            element = "/status" if kind == "Slot" else "/language"  # By default, a slot can only be booked.
             found = await place.http.request(
                 method,
                 f"{place.url}/{path}",
                 headers={**who, "If-Match": 'W/"1"', "Accept": FHIR_JSON, "Content-Type": FHIR_JSON},
-                content=json.dumps([{"op": "add", "path": "/language", "value": "en"}] if code == "patch" else about),
+                content=json.dumps([{"op": "add", "path": element, "value": "en"}] if code == "patch" else about),
             )
             if code not in listed:
                 assert found.status_code == 405, (kind, code, found.text)
@@ -114,6 +117,7 @@ async def test_each_operation_that_is_listed_works_and_no_other(place: Place) ->
     place.patient("ann")
     types = stated(await place.get("metadata"))
     listed = {kind: [one["name"] for one in types[kind].get("operation", ())] for kind in types}
+    assert [listed[kind].pop() for kind in types if kind not in NO_META] == ["meta"] * (len(types) - len(NO_META))
     assert {kind: names for kind, names in listed.items() if names} == {
         kind: [*names] for kind, names in OPERATIONS.items()
     }

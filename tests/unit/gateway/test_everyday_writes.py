@@ -7,9 +7,12 @@ from base64 import b64encode
 import pytest
 import trio
 
+from p2pledger.audit.access_details import action_of
 from p2pledger.gateway.formats.fhir_xml import to_json
+from p2pledger.gateway.r4 import MAINTAINABLE
 from p2pledger.wallet.consents import Scope
 from tests.unit.gateway.place import observation, place_in
+from tests.unit.gateway.test_access_details import details, events, references
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.test_overlay_write import ANN, FIRST, bundle, send
 from tests.unit.gateway.test_patches import fhirpath_patch, operation
@@ -171,6 +174,11 @@ async def test_a_record_is_deleted_only_if_nothing_is_exposed_by_that(tmp_path, 
         assert responses(await send(place, "POST", "", bundle(("DELETE", "Observation/c", {}))))[0][0] == "200"
         left = {name for kind, name in place.behind.records if kind == "Observation"}
         assert left == {"virus", "listed", *"a" * checks_references}
+        deletions = [
+            one for one in await events(place, as_patient=True) if one["action"] == "D" and one["outcome"] == "0"
+        ]
+        assert {name for one in deletions for name in references(one)} >= {"Observation/b", "Observation/c"}
+        assert "update" not in map(action_of, await details(place))
 
 
 async def test_an_unknown_order_number_is_accepted_from_whoever_learns_nothing_by_it(place):
@@ -185,7 +193,94 @@ async def test_an_unknown_order_number_is_accepted_from_whoever_learns_nothing_b
     assert (await send(place, "POST", "Observation", result)).status_code == 201
 
 
-async def test_the_directory_can_be_changed_unless_that_would_lift_a_label(place):
+@pytest.fixture
+async def maintained(tmp_path):
+    async with place_in(tmp_path, directory_writes=MAINTAINABLE) as place:
+        yield place
+
+
+async def test_by_default_only_a_slot_can_be_booked_and_refusals_name_their_setting(place):
+    place.patient("ann", observation("pulse", **FIRST))
+    place.consent("ann")
+    slot = {"resourceType": "Slot", "id": "nine", "status": "free", "start": "2027-02-03T09:00:00Z", **FIRST}
+    place.behind.put(slot)
+    closed = [
+        *(("POST", kind, numbered(kind, "1")) for kind in ("Practitioner", "Device", "Slot")),
+        ("POST", "", bundle(("POST", "Medication", numbered("Medication", "1")))),
+        ("PUT", "Slot/nine", slot | {"start": "2027-02-03T10:00:00Z"}),
+        ("PUT", "Slot/nine", slot | HIDDEN),
+        ("PUT", "Slot?_id=none", slot),
+    ]
+    for request in closed:
+        answer = await send(place, *request)
+        assert (answer.status_code, "overlay.directory_writes" in answer.text) == (405, True), request
+    assert (await send(place, "PUT", "Slot/nine", slot | {"status": "busy"})).status_code == 200
+    for request in (("DELETE", "Observation/pulse", {}), ("POST", "", bundle(("DELETE", "Observation/pulse", {})))):
+        assert (
+            '"Observation" to overlay.delete.types'
+            in (await send(place, *request)).json()["issue"][0]["details"]["text"]
+        )
+    assert "overlay.delete" not in (await send(place, "DELETE", "Patient/ann", {})).text
+
+
+async def test_an_update_loses_no_label_by_accident(place):
+    place.patient("ann", numbered("Observation", "7", id="virus", **HIDDEN))
+    place.consent("ann", scope=Scope(labels=None))
+    from_a_feed = numbered("Observation", "7", id="virus", **ANN)
+    for path in ("Observation/virus", "Observation?identifier=7"):
+        assert (await send(place, "PUT", path, from_a_feed)).status_code == 200
+        assert stored(place, "Observation/virus")["meta"]["security"] == HIV["meta"]["security"]
+    part = (await place.get("Observation/virus?_elements=subject")).json()
+    assert (await send(place, "PUT", "Observation/virus", part)).status_code == 422
+    removal = [{"op": "remove", "path": "/meta/security"}]
+    assert "security" not in (await send(place, "PATCH", "Observation/virus", removal)).json()["meta"]
+
+
+async def test_a_patch_tells_nothing_to_a_token_that_cannot_read(place):
+    place.patient("ann", observation("pulse", status="final", **FIRST))
+    place.consent("ann")
+    for scope in ("user/Observation.u", "user/Observation.u user/Observation.rs?category=laboratory"):
+        guesses = ([{"op": "test", "path": "/status", "value": one}] for one in ("final", "amended"))
+        right, wrong = [
+            await send(place, "PATCH", "Observation/pulse", one, **place.token(scope=scope)) for one in guesses
+        ]
+        assert (right.status_code, right.text) == (404, wrong.text)
+
+
+async def test_a_reference_does_not_open_a_labelled_record_of_the_directory(place):
+    def prescription(drug, **more):
+        return {"resourceType": "MedicationRequest", "medicationReference": to(f"Medication/{drug}"), **more}
+
+    place.patient("ann")
+    place.patient("ben", prescription("for-ben", id="rx"))
+    place.consent("ann", scope=Scope(labels=None))
+    restricted = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+    for name in ("for-ben", "new"):
+        place.behind.put({"resourceType": "Medication", "id": name, "meta": {"security": [restricted]}})
+    own = place.token("ann", "patient/*.cruds", fhirUser="Patient/ann")
+    for drug, token, status in (("for-ben", {}, 422), ("for-ben", own, 422), ("new", own, 422), ("new", {}, 201)):
+        answer = await send(place, "POST", "MedicationRequest", prescription(drug, **ANN), **token)
+        assert answer.status_code == status, drug
+    assert (await place.get("Medication/for-ben")).status_code == 404
+
+
+async def test_a_reference_to_a_new_entry_never_reaches_a_stored_record_with_its_id(tmp_path):
+    async with place_in(tmp_path, versioned_locations=True) as place:
+        place.patient("ann", numbered("Encounter", "old", id="1"))
+        place.consent("ann")
+        for base in ("", "https://app.example/fhir/"):
+            visit, result = numbered("Encounter", "new", **ANN), observation("x", encounter=to("Encounter/1"), **ANN)
+            sent = bundle(("POST", "Encounter", visit), ("POST", "Observation", result))
+            for entry, name in zip(sent["entry"], ("Encounter/1", "Observation/x"), strict=True):
+                entry["fullUrl"] = base + name
+            names = [name.split("/_history/") for _, name in responses(await send(place, "POST", "", sent))]
+            assert [version for _, version in names] == ["1", "1"]
+            assert stored(place, names[1][0])["encounter"] == to(names[0][0]) != to("Encounter/1")
+        assert (await send(place, "POST", "Encounter", visit)).headers["location"].endswith("/_history/1")
+
+
+async def test_the_directory_can_be_changed_unless_that_would_lift_a_label(maintained):
+    place = maintained
     place.patient("ann", observation("pulse"))
     place.consent("ann")
     ritonavir = {

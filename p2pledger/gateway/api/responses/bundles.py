@@ -51,13 +51,13 @@ def page_reply(urls: BaseUrls, page: ReleasedPage) -> HttpReply:
                 for item in (*provenance, *(one.item for one in released.included))
             ),
         ]
-    links = [("self", page.own_url), *([("next", page.next_url)] if page.next_url else [])]
+    links = [("self", page.own_url), ("next", page.next_url), ("previous", page.previous_url)]
     head = {
         "resourceType": "Bundle",
         "meta": {"tag": [_BY_CONSENT, *tags_of(released), *[_LIST_NOTICE] * page.is_list]},
         "type": "history" if page.is_history else "searchset",
         **({} if released.total is None else {"total": released.total}),
-        "link": [{"relation": relation, "url": url} for relation, url in links],
+        "link": [{"relation": relation, "url": url} for relation, url in links if url],
     }
     text, headers = json.dumps(head).encode(), headers_of(released) | (_LIST_HEADER if page.is_list else {})
     return HttpReply(text[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else text, headers)

@@ -1,7 +1,9 @@
 """Put a finished response into the format that its client has asked for. Everything before this step is JSON."""
 
+import zlib
 from collections.abc import Collection
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import trio
@@ -9,12 +11,14 @@ from starlette.requests import Request
 
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.formats import exact_json
-from p2pledger.gateway.formats.media_types import is_xml, negotiate
+from p2pledger.gateway.formats.media_types import accepts_gzip, is_xml, negotiate
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 
 _QUICK_BYTES = 16 * 1024
 """A response up to this size is converted without switching to a thread."""
+_PLAIN_BYTES_MAX, _QUICK_GZIP_BYTES = 256, 256 * 1024
+"""A response up to the first size is not worth compressing, and one up to the second is not worth a thread."""
 _NO_SCRIPTS = {"Content-Security-Policy": "sandbox; default-src 'none'"}
 """A browser would run the scripts in a narrative, with the gateway's origin."""
 
@@ -50,6 +54,17 @@ async def formatted(request: Request, reply: HttpReply, media_type: str) -> Http
             Fault(406, "not-supported", f"XML cannot hold this answer: {reason}. Ask for JSON.")
         ) from error
     return replace(reply, body=body, media_type=media_type, headers={**reply.headers, **_NO_SCRIPTS})
+
+
+async def compressed(request: Request, reply: HttpReply) -> HttpReply:
+    """Return a response in gzip, if its body is a resource and its client accepts that. Files stay as they are."""
+    is_resource = "fhir" in reply.media_type and "Content-Type" not in reply.headers and reply.stream is None
+    is_worthwhile = is_resource and reply.status < 300 and len(reply.body) > _PLAIN_BYTES_MAX
+    if not is_worthwhile or not accepts_gzip(request.headers.get("accept-encoding", "")):
+        return reply
+    compress = partial(zlib.compress, reply.body, level=1, wbits=31)
+    body = compress() if len(reply.body) <= _QUICK_GZIP_BYTES else await trio.to_thread.run_sync(compress)
+    return replace(reply, body=body, headers={**reply.headers, "Content-Encoding": "gzip"})
 
 
 def _keep_format(resource: Any) -> None:

@@ -17,12 +17,22 @@ from p2pledger.gateway.search.subsets import subset
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import FHIR_JSON
 
+_META = ("versionId", "lastUpdated", "profile", "security", "tag")
 _VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")
 
 
 def resource_reply(request: Request, urls: BaseUrls, released: Released, elements: Parameters = ()) -> HttpReply:
     """Return a record, with only the elements that were asked for, or 304 if the reader already has this version."""
     return conditional_reply(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
+
+
+def meta_reply(urls: BaseUrls, released: Released) -> HttpReply:
+    """Return the answer of `$meta`: a record's version, profiles, security labels and tags."""
+    stored = released.matches[0].item.resource
+    meta = {name: stored["meta"][name] for name in _META if any(values_at(stored, ["meta", name]))}
+    parameters = {"parameter": [{"name": "return", "valueMeta": meta}]} if meta else {}
+    body = json.dumps({"resourceType": "Parameters", **parameters}).encode()
+    return HttpReply(urls.rewritten(body), headers_of(released))
 
 
 def own_resource_reply(urls: BaseUrls, released: Released, status: int = 200) -> HttpReply:

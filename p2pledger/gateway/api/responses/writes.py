@@ -1,6 +1,7 @@
 """Write the responses to writes. They hold a released record, the client's own body, or no record at all."""
 
 import json
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -26,6 +27,7 @@ class WriteReply:
     resource_type: str
     stored: Stored
     is_create: bool
+    has_versioned_location: bool = False
 
     def minimal(self) -> HttpReply:
         """Return the response without a body."""
@@ -50,7 +52,17 @@ class WriteReply:
             headers["Location"] = self.urls.url((self.resource_type, stored.identifier))
         if stored.identifier is not None and (version := ETAG.fullmatch(stored.tag or "")):
             headers["Content-Location"] = self.urls.url((self.resource_type, stored.identifier, "_history", version[1]))
+            if has_location and self.has_versioned_location:
+                headers["Location"] = headers["Content-Location"]
         return HttpReply(body, headers, status=201 if has_location and stored.is_new else 200)
+
+
+def with_versioned_location(response: Mapping[str, str]) -> Mapping[str, str]:
+    """Add the version to the location in the response to one write of a transaction, if both are known."""
+    version = ETAG.fullmatch(response.get("etag", ""))
+    if version is None or "location" not in response:
+        return response
+    return {**response, "location": f"{response['location']}/_history/{version[1]}"}
 
 
 def deleted_reply() -> HttpReply:

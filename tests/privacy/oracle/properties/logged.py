@@ -31,7 +31,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("emergency summary not logged", exchange)
     written, query = exchange.written, exchange.query
     if isinstance(query, queries.Update) and query.how == "delete" and exchange.status < 400:
-        logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "update")
+        logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "delete")
         if not any(name.startswith(query.record.name) for one in logged for name in one.records):
             yield _finding("write not logged", exchange, query.record)
     for record in filter(None, (written, getattr(query, "file", None))) if written and written.chart else ():
@@ -56,7 +56,7 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
     if record.chart is None and record.label is None:
         return
     details = [one for chart in charts for one in _details(judge, exchange, chart) if _names(one, record, exchange)]
-    details = [one for one in details if one.action not in ("create", "update")]
+    details = [one for one in details if one.action not in ("create", "update", "delete")]
     has_details = record.site == OURS or not settings.in_vault(THEIRS)  # Another vault sees only the key releases.
     if has_details and not details:
         yield _finding("record not logged", exchange, record)
