@@ -30,6 +30,7 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import addresses_in, any_of, binaries_in, name_of, target_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.writes.authorship import with_authorship
 from p2pledger.gateway.writes.conditions import ConditionLocks, Conditions, for_each
 from p2pledger.gateway.writes.documents import check_replacements, copied_numbers
 from p2pledger.gateway.writes.next_version import next_version
@@ -276,6 +277,7 @@ class OverlayWriter:
             return _Write(EntryRequest("POST", kind), item, _temporary_id(request), referred)
         patient = await self._patient_of(conditions.query, item, siblings)
         referred = await self._check_and_list_references(conditions, "c", item, patient, None, new)
+        item = with_authorship(conditions.query.caller, item, None)
         return _Write(EntryRequest("POST", kind), item, patient, referred)
 
     async def _check_update(
@@ -288,6 +290,7 @@ class OverlayWriter:
         referred = await self._check_and_list_references(conditions, "u", item, patient, earlier)
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise RequestError(_ONE_PATIENT)
+        item = with_authorship(conditions.query.caller, item, earlier)
         return _Write(_replacing("PUT", earlier, match, item), item, patient, referred)
 
     async def _patient_of(

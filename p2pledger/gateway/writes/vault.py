@@ -30,6 +30,7 @@ from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
+from p2pledger.gateway.writes.authorship import as_written_by_patient
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, copied_numbers, replaced_documents
 from p2pledger.gateway.writes.next_version import next_version
 from p2pledger.gateway.writes.patching import patched
@@ -246,6 +247,9 @@ class VaultWriter:
         self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files = NO_FILES
     ) -> dict[tuple[str, str], str | None]:
         """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
+        if query.caller.is_patient:
+            entries = [_Entry(as_written_by_patient(one.resource), one.request, one.full_url) for one in entries]
+            data = b"patient:" + data  # Repeating a request of the hospital must not give her its records' ids.
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
         bundle = self._relative(_with_new_ids(entries, names))
         try:
