@@ -1,7 +1,8 @@
-"""Generate the TypeScript decoders in src/core/wire from the Python records: `python -m web.generate_wire`.
+"""Generate the TypeScript in src/core/wire from the Python records: `python -m web.generate_wire`.
 
 Each record becomes an interface and a function `decodeName`, built from the combinators of src/core/decoding.ts. The
 decoders check what a TypeScript type can say, and fixed byte lengths. Other limits are left to the code that uses them.
+A record that the browser sends becomes a function `encodeName`, which puts named fields in their order.
 """
 
 import re
@@ -34,6 +35,7 @@ MODULES = {
         "health.parameters:HealthParameters",
         "health.identity.directory:Organisation",
         "health.identity.directory:Identity",
+        "health.identity.directory:KeyOwner",
         "health.identity.guardian_state:Guardianship",
         "health.identity.guardian_state:PatientRecovery",
         "health.enrolment.status:PatientStatus",
@@ -59,6 +61,7 @@ MODULES = {
         "vault.privacy_wire:ExplainedReply",
         "vault.custodian_wire:SlipsReply",
         "vault.portal_wire:SignedName",
+        "vault.portal_wire:SpareKeysReply",
     ),
     "records": (
         "health.records.batches:RecordedBatch",
@@ -77,14 +80,17 @@ MODULES = {
         "vault.effects_wire:EssentialsReply",
         "vault.privacy_wire:ScopeReply",
     ),
+    "recovery": ("network.api:GuardiansReply", "network.api:SharesReply"),
     "summary": ("vault.summary_wire:PrioritiesReply", "vault.summary_wire:RecordOrigin"),
     "rights": ("vault.rights_wire:Correction", "vault.rights_wire:CorrectionsReply", "http.portal_wire:PortalAnswer"),
-    "access": ("health.access.contracts:Access", "health.identity.directory:KeyOwner"),
+    "access": ("health.access.contracts:Access",),
+    "readers": ("vault.portal_wire:ReaderNotesReply", "health.identity.credentials:Credential"),
     "wallet": ("vault.wallet_wire:WalletCopyReply",),
     "carers": (
         "network.patient_api:AppointmentsReply",
         "network.patient_api:ConsentStateReply",
         "vault.proxy_wire:ProxyReadReply",
+        "vault.wire:RecordsReply",
     ),
 }
 """The records of each generated module. Those that they contain are added, to the first module that needs them.
@@ -92,10 +98,57 @@ MODULES = {
 A browser loads a module as a whole, so the modules are cut by when a screen needs them.
 """
 
+ENCODERS = {
+    "operations": (
+        "health.access.break_glass:BtgReview",
+        "health.consent.blocks:ReaderBlock",
+        "health.consent.contracts:ConsentGrant ConsentRevoke",
+        "health.consent.proxies:ProxyGrant ProxyRevoke",
+        "health.consent.proxy_limits:ProxyLimit",
+        "health.enrolment.claims:PatientClaim",
+        "health.enrolment.desk_recovery:DeskRecoverySet PatientReclaim",
+        "health.enrolment.merges:PatientSeparate",
+        "health.identity.directory:IdentityRegister KeyRotate",
+        "health.identity.guardian_state:RecoveryVeto RecoveryFinalize",
+        "health.policies.conditions:ConsentGrantIf",
+    ),
+    "log-requests": (
+        "vault.custodian_wire:KeepCard ListSlips",
+        "vault.details_wire:ListDetails",
+        "vault.portal_wire:KeepReaderNote ExchangeSpareKeys",
+        "vault.privacy_wire:ExplainLines Complain KeepErasureLetter",
+        "vault.wallet_wire:KeepWalletCopy FetchWalletCopy",
+    ),
+    "requests": (
+        "health.consent.restrictions:Restrict PermissionGrant DefaultRestore",
+        "health.identity.guardian_state:GuardianSet RecoveryStart Freeze Unfreeze",
+        "health.records.erasure:EraseRequest",
+        "vault.discovery_wire:KeepEmergencyNote",
+        "vault.effects_wire:DescribeEffects PreviewEffects NameVisits NameEssentials",
+        "vault.patient_wire:FetchOwn FetchOwnPart",
+        "vault.portal_wire:ListReaderNotes ReaderNote",
+        "vault.privacy_wire:GetScope",
+        "vault.proxy_wire:DraftProxyRead ListNotesAsProxy",
+        "vault.rights_wire:PatientNote DisputedRecord CorrectionRequest AddNote RequestCorrection ListCorrections",
+        "vault.summary_wire:ListPriorities RecordWindow",
+        "vault.wire:FetchRecords",
+    ),
+}
+"""The records that the browser sends, by generated module. The access log needs only the first two modules."""
+
+_NOTE = "// Written by `python -m web.generate_wire` from the Python records. Do not edit.\n"
 UNREAD = {"ErasedEntry", "HandleName", "HolderCertificate", "OpenVote", "PolicyException"}
 """Contained records whose fields no screen reads. They stay undecoded values, which keeps the scripts small."""
 CONSTANTS_MAX = 16
 """A longer list of strings is a code system, such as HL7's purposes of use, and is decoded as any string."""
+_PLAIN_TYPES: dict[type, str] = {
+    schema.BoolType: "boolean",
+    schema.BytesType: "Bytes",
+    schema.IntType: "number",
+    schema.NoneType: "null",
+    schema.StrType: "string",
+}
+_EMPTY_VALUES = {"None": "null", "()": "[]", "False": "false"}
 
 
 class Expression(NamedTuple):
@@ -131,8 +184,7 @@ class Module:
         imports = [
             f"import {{ {', '.join(sorted(names))} }} from '{path}'\n" for path, names in sorted(self._imports.items())
         ]
-        note = "// Written by `python -m web.generate_wire` from the Python records. Do not edit.\n"
-        return "\n".join([note, "".join(imports), *self._declarations])
+        return "\n".join([_NOTE, "".join(imports), *self._declarations])
 
     def _use(self, name: str, path: str = "../decoding") -> str:
         self._imports.setdefault(path, set()).add(name)
@@ -215,6 +267,42 @@ class Module:
         )
 
 
+def _sent_type(info: schema.Type) -> str:
+    """Return the type of an encoder's field. A record inside it has been encoded already."""
+    match info:
+        case schema.LiteralType() if len(info.values) <= CONSTANTS_MAX:
+            return " | ".join(map(repr, info.values))
+        case schema.LiteralType():
+            return "string"
+        case schema.VarTupleType():
+            return f"ReadonlyArray<{_sent_type(info.item_type)}>"
+        case schema.UnionType():
+            return " | ".join(dict.fromkeys(map(_sent_type, info.types)))
+    return _PLAIN_TYPES.get(type(info), "Value")
+
+
+def _encoder(path: str) -> str:
+    """Return the function that encodes the record at `module:Name`. A field that is empty by default is optional."""
+    info = schema.type_info(resolve_name(f"p2pledger.{path}"))
+    assert isinstance(info, schema.StructType)
+    types, values = "", [] if info.tag is None else [repr(info.tag)]
+    for field in info.fields:
+        name, default = _camel_case(field.name), _EMPTY_VALUES.get(repr(field.default))
+        types += f"  {name}{'?' if default else ''}: {_sent_type(field.type)}\n"
+        values.append(f"fields.{name} ?? {default}" if default else f"fields.{name}")
+    return (
+        f"/** `p2pledger.{path.replace(':', '.')}` */\n"
+        f"export const encode{info.cls.__name__} = (fields: {{\n{types}}}): Value[] => [{', '.join(values)}]\n"
+    )
+
+
+def _encoders(lines: Sequence[str]) -> str:
+    """Return the source of a module of encoders, for lines of the form `module:Name Name`."""
+    paths = [f"{module}:{name}" for module, names in (line.split(":") for line in lines) for name in names.split()]
+    imports = "import type { Bytes } from '../bytes'\nimport type { Value } from '../codec'\n"
+    return "\n".join([_NOTE, imports, *map(_encoder, paths)])
+
+
 def _camel_case(name: str) -> str:
     return re.sub(r"_(\w)", lambda found: found[1].upper(), name)
 
@@ -228,7 +316,7 @@ def render() -> dict[str, str]:
         for path in paths:
             module.add(path)
         files[f"{name}.ts"] = module.source()
-    return files
+    return files | {f"{name}.ts": _encoders(lines) for name, lines in ENCODERS.items()}
 
 
 if __name__ == "__main__":

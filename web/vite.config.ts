@@ -70,7 +70,7 @@ function folderOf(chunk: string): string {
 }
 
 export default defineConfig({
-  plugins: [svelte(), pdfFiles, worker, compressed, devServer(COPIED)],
+  plugins: [svelte({ compilerOptions: { runes: true, discloseVersion: false } }), pdfFiles, worker, compressed, devServer(COPIED)],
   base: './',
   build: {
     target: 'es2022',

@@ -1,7 +1,8 @@
-"""Requests with which a patient adds a note to her chart, or asks for a record to be corrected.
+"""Requests with which a patient or her proxy adds a note to her chart, or asks for a record to be corrected.
 
 Vaults of 0.3.0 and earlier refuse them. Their contents are medical, and a portal server relays them, so they are
-encrypted: requests to the custodian's box key, and replies to the patient's. Each needs the patient's current key.
+encrypted: requests to the custodian's box key, and replies to the caller's. Each needs the current key of the patient
+or of her proxy, who must have the power to read, and for a note also the power to consent.
 """
 
 from typing import Annotated, Literal, TypeAlias
@@ -32,6 +33,8 @@ class PatientNote(Record, frozen=True, tag=285):
     text: Message
     is_sensitive: bool
     language: str
+    proxy: Bytes16 | None = None
+    """Who writes it for her, if anybody."""
 
 
 class DisputedRecord(Record, frozen=True):
@@ -52,6 +55,8 @@ class CorrectionRequest(Record, frozen=True, tag=286):
     """Random, so that sending the request again changes nothing."""
     record: DisputedRecord
     text: Message
+    proxy: Bytes16 | None = None
+    """Who asks for her, if anybody."""
 
 
 class CorrectionAnswer(Record, frozen=True):
@@ -72,7 +77,7 @@ class Correction(Record, frozen=True):
 
 
 class AddNote(Record, frozen=True, tag=285):
-    """Store a note as a record in the caller's chart. Reply: Done, or Failed(E_QUOTA) if she has too many."""
+    """Store a note as a record in a patient's chart. Reply: Done, or Failed(E_QUOTA) if it has too many."""
 
     sealed: _Sealed
     """A PatientNote."""
@@ -86,8 +91,12 @@ class RequestCorrection(Record, frozen=True, tag=286):
 
 
 class ListCorrections(Record, frozen=True, tag=287):
-    """List the caller's requests for corrections with their answers, oldest first. Reply: CorrectionsReply."""
+    """List a patient's requests for corrections with their answers, oldest first. Reply: CorrectionsReply.
 
+    The patient also gets those of her proxies. A proxy gets only their own.
+    """
+
+    pid: Bytes16
     start: U64
     """How many to skip."""
 

@@ -1,5 +1,6 @@
 """A patient invites a carer by a link, the desk registers a parent, and both act for others in the portal."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,10 +12,13 @@ from tests.browser.browsers import PATIENCE_MS
 from tests.browser.conftest import Visit
 from tests.browser.hospital import Hospital, hospital_in
 from tests.browser.test_joining import WEBER, joins, phone, staff
+from tests.browser.test_rights import saves, text_of
 from tests.browser.visitor import Visitor
 
 __all__ = ["phone", "staff"]
-pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
+
+NOTE = "Папа не принимает таблетки. 青霉素过敏 " + "x" * 300
 
 
 @pytest.fixture(scope="module")
@@ -27,6 +31,34 @@ def acts_for(carer: Visitor, name: str) -> None:
     """The bar stays in view, however far she has scrolled."""
     carer.page.mouse.wheel(0, 5_000)
     expect(carer.page.get_by_role("region", name=f"Acting for {name}")).to_be_in_viewport()
+
+
+def resource_names(bundle: Path) -> set[str]:
+    resources = (one["resource"] for one in json.loads(bundle.read_bytes())["entry"])
+    return {f"{one['resourceType']}/{one['id']}" for one in resources if "id" in one}
+
+
+def downloads_and_asks_for_a_correction(carer: Visitor) -> set[str]:
+    """She may only read, and no sensitive records. Return the records in her file."""
+    carer.press("Download")
+    assert "Sensitive records, if there are any, are left out." in text_of(saves(carer, "Summary as PDF"))
+    file = saves(carer, "Whole record as FHIR")
+    carer.can_use("Records may be missing")
+    carer.misses("may have sent only some")
+    assert "incomplete" in file.name
+    assert sum(one.startswith("AllergyIntolerance/") for one in resource_names(file)) == 7
+    carer.press("Write a note")
+    carer.sees("You cannot add a note.")
+    carer.page.get_by_role("row").get_by_role("button", name="Latex allergy").click()
+    carer.unfolds("Ask for a correction")
+    carer.type("What is wrong", NOTE)
+    carer.sees("Dad <b> can read your request")
+    carer.press("Send the request")
+    carer.sees("Your request has arrived")
+    carer.press("Close")
+    carer.press("Corrections")
+    carer.can_use("You wrote on")
+    return resource_names(file)
 
 
 def test_an_invited_carer_reads_what_her_role_allows_and_the_patient_sees_it(
@@ -76,6 +108,7 @@ def test_an_invited_carer_reads_what_her_role_allows_and_the_patient_sees_it(
     carer.sees("Latex allergy")
     carer.can_use("Sensitive records, if there are any, are left out.")
     acts_for(carer, "Dad <b>")
+    downloaded = downloads_and_asks_for_a_correction(carer)
     carer.page.get_by_role("link", name="Me", exact=True).click()
     carer.can_use("Nobody has asked for your records.")
     carer.misses("Acting for")
@@ -83,6 +116,12 @@ def test_an_invited_carer_reads_what_her_role_allows_and_the_patient_sees_it(
     patient.go("Who looked")
     patient.renews_until("Maria, acting for you")
     patient.can_use("on your behalf")
+    patient.go("My records")
+    patient.press("Open my records")
+    patient.press("Corrections")
+    patient.can_use("by Maria, acting for you")
+    patient.press("Download")
+    assert resource_names(saves(patient, "Whole record as FHIR")) >= downloaded
     patient.go("Who may look")
     patient.press("Stop access")
     patient.misses("Maria, acting for you")
@@ -148,6 +187,13 @@ def test_two_desks_register_a_parent_who_then_allows_the_doctor_in_the_room(
     parent.can_use("Stop access")
     parent.press("Stop access")
     parent.sees("There are no permissions to show.")
+    parent.page.get_by_role("link", name="Records", exact=True).click()
+    parent.press("Open the records")
+    parent.press("Write a note")
+    parent.type("Your note", NOTE)
+    parent.press("Add the note")
+    parent.sees("Note by the patient\u2019s proxy")
+    parent.can_use(f"Your note is now in the records at {A}")
 
     clerk.press("Next patient")
     patient = phone()
@@ -156,6 +202,10 @@ def test_two_desks_register_a_parent_who_then_allows_the_doctor_in_the_room(
     patient.go("Who may look")
     patient.sees("Signed by: Somebody who acts for you")
     patient.sees("You, or somebody who acts for you, stopped this.")
+    patient.go("My records")
+    patient.press("Open my records")
+    patient.press("Note by the patient\u2019s proxy")
+    patient.can_use("Written by: Somebody who acts for you")
     parent.go("What I may do")
     parent.unfolds("Give up this role")
     parent.press("Yes, end it")

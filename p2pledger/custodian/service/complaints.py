@@ -20,7 +20,10 @@ _CORRECTIONS, _CORRECTION_IDS = "corrections", "correction ids"
 _TABLES = {Complaint: _TABLE, Correction: _CORRECTIONS}
 """Corrections have their own table, because release 0.3.0 decodes every row of the other as a complaint."""
 OPEN_MAX = 200
-"""One patient's unanswered complaints and requests for corrections. She could otherwise fill the queue."""
+"""One patient's unanswered complaints and requests for corrections. She could otherwise fill the queue.
+
+Each of her proxies has a count of their own, so that none can keep her from complaining.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +45,8 @@ class Complaints:
         with self.tables.transaction() as rows:
             earlier = _add(rows, request.pid, request.pid + request.id, correction)
             if earlier is None:
-                rows.put(_CORRECTION_IDS, {request.pid: encode((*_correction_ids(rows, request.pid), request.id))})
+                lists = {request.pid, _author(request.pid, correction)}
+                rows.put(_CORRECTION_IDS, {one: encode((*_correction_ids(rows, one), request.id)) for one in lists})
             elif earlier.request != request:
                 raise Rejected(Code.E_DUP, "another request has this id")
 
@@ -61,10 +65,10 @@ class Complaints:
         with self.tables.reading() as rows:
             return [_get(rows, Complaint, encode(line)) for line in lines]
 
-    def corrections_of(self, pid: bytes, wanted: slice) -> tuple[list[Correction], int]:
-        """Return a slice of a patient's requests for corrections, oldest first, and how many she has made."""
+    def corrections_of(self, pid: bytes, proxy: bytes | None, wanted: slice) -> tuple[list[Correction], int]:
+        """Return a slice of the requests about a patient, or of one proxy's, oldest first, and how many there are."""
         with self.tables.reading() as rows:
-            ids = _correction_ids(rows, pid)
+            ids = _correction_ids(rows, pid + (proxy or b""))
             return [found for one in ids[wanted] if (found := _get(rows, Correction, pid + one))], len(ids)
 
     def all(self) -> list[Complaint | Correction]:
@@ -85,7 +89,7 @@ def _add(rows: Rows, pid: bytes, key: bytes, raised: C) -> C | None:
     """Store what a patient has raised, unless the key is taken. Return what was there before."""
     earlier = _get(rows, type(raised), key)
     if earlier is None:
-        _count_open(rows, pid, 1)
+        _count_open(rows, _author(pid, raised), 1)
         rows.put(_TABLES[type(raised)], {key: encode(raised)})
     return earlier
 
@@ -96,16 +100,21 @@ def _close(rows: Rows, kind: type[C], pid: bytes, key: bytes, answer: ComplaintA
         raise Rejected(Code.E_NOT_FOUND, "there is no such complaint or request")
     if raised.answer is not None:
         raise Rejected(Code.E_STATE, "this has already been answered")
-    _count_open(rows, pid, -1)
+    _count_open(rows, _author(pid, raised), -1)
     rows.put(_TABLES[kind], {key: encode(replace(raised, answer=answer))})
 
 
-def _correction_ids(rows: Rows, pid: bytes) -> tuple[bytes, ...]:
-    return decode(tuple[bytes, ...], rows.get(_CORRECTION_IDS, pid) or encode(()), ROW_BYTES_MAX)
+def _author(pid: bytes, raised: Complaint | Correction) -> bytes:
+    """Return the key under which the requests of a patient, or of one of her proxies, are counted and listed."""
+    return pid + (raised.request.proxy or b"") if isinstance(raised, Correction) else pid
 
 
-def _count_open(rows: Rows, pid: bytes, change: int) -> None:
-    count = decode(int, rows.get(_OPEN, pid) or encode(0), ROW_BYTES_MAX) + change
+def _correction_ids(rows: Rows, author: bytes) -> tuple[bytes, ...]:
+    return decode(tuple[bytes, ...], rows.get(_CORRECTION_IDS, author) or encode(()), ROW_BYTES_MAX)
+
+
+def _count_open(rows: Rows, author: bytes, change: int) -> None:
+    count = decode(int, rows.get(_OPEN, author) or encode(0), ROW_BYTES_MAX) + change
     if count > OPEN_MAX:
         raise Rejected(Code.E_QUOTA, f"{OPEN_MAX} requests of this patient are already waiting for an answer")
-    rows.put(_OPEN, {pid: encode(count)})
+    rows.put(_OPEN, {author: encode(count)})

@@ -19,7 +19,7 @@ from p2pledger.health.consent.proxies import Proxy
 from p2pledger.health.consent.proxy_limits import is_limited
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.status import decode_status
-from p2pledger.health.identity import directory
+from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import Power
 from p2pledger.primitives.crypto import BoxKey, SigningKey
@@ -60,15 +60,21 @@ class ProxyRequests:
         assert_never(request)
 
     async def acting(self, pid: bytes, account: AccountKey, power: Power) -> tuple[Identity, Proxy] | None:
-        """Return the caller and their appointment, if they have this power for one of our patients now."""
+        """Return the caller and their appointment, if they have this power for one of our patients now.
+
+        Unlike the chain, this refuses a proxy whose own guardians have frozen their key as stolen.
+        """
         state = Overlay(NOTHING)
         await self._load(state, state_keys.key_owner(account))
         owner = directory.key_owner(account, state)
         if owner is None:
             return None
-        people = (state_keys.identity(owner.id), state_keys.identity(pid))
+        people = (state_keys.identity(owner.id), state_keys.guardianship(owner.id), state_keys.identity(pid))
         await self._load(state, *people, state_keys.proxy(pid, owner.id), state_keys.deceased(pid))
-        proxy = proxies.acting(pid, account, power, self.ledger().time.now_ms(), state)
+        now_ms = self.ledger().time.now_ms()
+        if guardian_state.is_frozen(owner.id, now_ms, state):
+            return None
+        proxy = proxies.acting(pid, account, power, now_ms, state)
         caller, patient = directory.identity_of(owner.id, state), directory.identity_of(pid, state)
         if proxy is None or caller is None or patient is None or patient.organisation != self.custodian.organisation:
             return None

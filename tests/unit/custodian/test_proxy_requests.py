@@ -1,7 +1,10 @@
 """A proxy in the portal gets from the vault what her powers cover, and nothing else."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from p2pledger.custodian.service.proxy_requests import ProxyRequests
 from p2pledger.fhir.compartments import CLASSES
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.health.consent.proxy_limits import ProxyLimit
@@ -21,8 +24,9 @@ from p2pledger.vault.wire import Done
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import STRANGER, StagedCustodian
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.world import DOCTOR, FOREVER_MS, PATIENT, PID, opening
+from tests.unit.execution.ledger import hash32, id16, key
+from tests.unit.health.guarded import AUNT, BROTHER, Guarded
+from tests.unit.health.world import BERG, DAY_MS, DOCTOR, FOREVER_MS, PATIENT, PID, opening
 
 CARER, READ = id16("doctor"), DraftProxyRead(PID, (RecordWindow(tuple(CLASSES), (), 0, 1_024),))
 HERS, THEIRS = (ReaderNote(id16(name), opening("person", CARER), None) for name in ("hers", "theirs"))
@@ -76,3 +80,23 @@ async def test_each_request_needs_its_power_and_a_limit_hides_records_and_names(
         assert (await ask(ListNotesAsProxy(PID), ReaderNotesReply)).notes == (THEIRS,)
         assert await is_refused(ListCards(PID), CardsReply)
         assert await is_refused(ListProxyChanges(id16("Tal")), ProxyChangesReply)
+
+
+async def test_a_proxy_whose_key_is_frozen_does_not_act_until_that_ends():
+    guarded, father = Guarded(), id16("father")
+    world = guarded.world
+    world.register("father", "patient", BERG, "Berg")
+    assert (
+        world.submit(key("father"), ProxyGrant(father, PID, "attorney", ("read",), 0, FOREVER_MS, hash32("deed")))
+        == Code.OK
+    )
+
+    async def current(name):
+        return world.state.get(name)
+
+    ledger = SimpleNamespace(current=current, time=SimpleNamespace(now_ms=lambda: world.now_ms))
+    requests = ProxyRequests(lambda: ledger, SimpleNamespace(organisation=id16("Berg")), None, None, None)
+    assert guarded.freeze(AUNT, BROTHER, until_ms=world.now_ms + DAY_MS) == Code.OK
+    assert await requests.acting(father, PATIENT.public, "read") is None
+    world.now_ms += DAY_MS
+    assert (await requests.acting(father, PATIENT.public, "read"))[0].did == PID

@@ -10,6 +10,7 @@ from fhir.resources.R4B.documentreference import DocumentReference
 from p2pledger.client.encryption import seal_to
 from p2pledger.custodian.ingest.seal import Capsules
 from p2pledger.custodian.service import complaints, intake, patient_notes, patient_rights
+from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code
 from p2pledger.vault.objects import MemoryStore
@@ -63,7 +64,7 @@ def request(hospital: Hospital, patient: PersonKeys, number: int, record: Disput
 
 
 async def corrections_of(hospital: Hospital, patient: PersonKeys, start: int = 0) -> tuple[list[Correction], int]:
-    reply = await hospital.at_vault(patient, ListCorrections(start))
+    reply = await hospital.at_vault(patient, ListCorrections(patient.did, start))
     return decode(list[Correction], patient.box.open(reply.sealed), 10**6), reply.total
 
 
@@ -127,3 +128,48 @@ async def test_a_correction_waits_with_the_complaints_and_is_answered_once(tmp_p
         assert (first.answer.verdict, first.answer.text, first.answer.officer) == ("corrected", answer["text"], "Audit")
         assert (second.answer, total) == (None, 2)
         await hospital.at_vault(anna, request(hospital, anna, 3, upstream))
+
+
+async def test_a_proxy_writes_in_her_own_name_as_far_as_her_powers_go(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(complaints, "OPEN_MAX", 1)
+    monkeypatch.setattr(patient_notes, "NOTES_MAX", 1)
+    async with hospital_in(tmp_path) as hospital:
+        anna, ben = hospital.place.enrol("anna"), hospital.place.enrol("ben")
+        record = DisputedRecord("Asthma", "Condition/7", None)
+        his_note = AddNote(sealed(hospital, PatientNote(anna.did, b"\1" * 16, FORGERY, False, "en", ben.did)))
+        his_request = RequestCorrection(
+            sealed(hospital, CorrectionRequest(anna.did, b"\2" * 16, record, "No", ben.did))
+        )
+        listing = ListCorrections(anna.did, 0)
+
+        def appoints(*powers):
+            hospital.place.submit(anna, ProxyGrant(anna.did, ben.did, "attorney", powers, 0, 2**50, b"d" * 32))
+
+        async def are_refused(person, *requests):
+            return {await hospital.refusal(person, one) for one in requests} == {Code.E_ROLE}
+
+        appoints("read")
+        assert await are_refused(ben, his_note, request(hospital, anna, 1, record))
+        assert await are_refused(anna, his_note, his_request)
+        await hospital.at_vault(ben, his_request)
+        await hospital.at_vault(anna, request(hospital, anna, 1, record))
+        (his,) = decode(list[Correction], ben.box.open((await hospital.at_vault(ben, listing)).sealed), 10**6)
+        assert [one.request.proxy for one in (his, *(await corrections_of(hospital, anna))[0])] == [ben.did] * 2 + [
+            None
+        ]
+        queue = (await hospital.post("complaints", isAnswered=False)).json()["complaints"]
+        senders = {one["text"]: one["proxy"] for one in queue}
+        assert senders["No"].endswith("|ben") and senders["It was 2019."] is None
+        hospital.place.submit(anna, ProxyRevoke(anna.did, ben.did))
+        assert await are_refused(ben, his_note, his_request, listing)
+
+        appoints("consent", "read")
+        assert await are_refused(ben, note(hospital, anna, 1))
+        await hospital.at_vault(ben, his_note)
+        await hospital.at_vault(anna, note(hospital, anna, 1))
+        vault = hospital.consoles.routes.documents.vault
+        notes = [json.loads(vault.open_entry(one, entry)) for one in vault.chart(anna.did) for entry in one.entries]
+        (written,) = (one for one in notes if one["meta"]["tag"][0]["code"] == "SDMRPT")
+        DocumentReference.model_validate(written)
+        assert (len(notes), written["author"][0]["identifier"]["value"]) == (2, ben.did.hex())
+        assert written["description"] == "Note by the patient\u2019s proxy, not by a clinician"

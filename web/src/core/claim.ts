@@ -6,6 +6,7 @@ import { tagged, x25519 } from './crypto'
 import { type Signer, signerOf } from './keyring'
 import { capped } from './rows'
 import { decodeIssuedCode, decodeRecoveryCode } from './wire/state'
+import { encodeDeskRecoverySet, encodePatientClaim, encodePatientReclaim, encodePatientSeparate } from './wire/operations'
 
 const PURPOSE = 'p2pl/claim-code/1'
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
@@ -42,7 +43,7 @@ export function readIssuedCode(value: Value): IssuedCode {
 
 /** The patient's key at the custodian sends it, and the code's key cosigns. */
 export const claim = (code: ClaimCode, { pid, wrappedBox }: IssuedCode, boxSecret: Bytes): Value =>
-  [66, pid, x25519.getPublicKey(boxSecret), wrap(wrap(wrappedBox, code.wrappingKey, pid), boxSecret, pid)]
+  encodePatientClaim({ pid, box: x25519.getPublicKey(boxSecret), wrappedBox: wrap(wrap(wrappedBox, code.wrappingKey, pid), boxSecret, pid) })
 
 /** A code with which the desk replaces a lost key (p2pledger/health/enrolment/desk_recovery.py). */
 export function readRecoveryCode(value: Value) {
@@ -51,7 +52,7 @@ export function readRecoveryCode(value: Value) {
 }
 
 /** Either answer also cancels a pending code. */
-export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => [86, pid, isAllowed]
-export const reclaim = (pid: Bytes, box: Bytes): Value => [88, pid, box]
+export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => encodeDeskRecoverySet({ pid, isAllowed })
+export const reclaim = (pid: Bytes, box: Bytes): Value => encodePatientReclaim({ pid, box })
 
-export const separate = (pid: Bytes, other: Bytes): Value => [68, pid, other]
+export const separate = (pid: Bytes, other: Bytes): Value => encodePatientSeparate({ pid, other })

@@ -8,8 +8,8 @@ import { type Actor } from './readers'
 import { type Row, bytes, row } from './rows'
 import { type VaultLine, askVault } from './vault'
 import * as wire from './wire/vault'
+import { encodeDescribeEffects, encodeNameEssentials, encodeNameVisits, encodePreviewEffects } from './wire/requests'
 
-const QUESTIONS = { describe: 184, preview: 185, visits: 186, essentials: 187 }
 /** `ConsentRevoke` and `DefaultRestore`, which name an earlier consent. */
 const ENDING: unknown[] = [21, 27]
 const VISITS_MAX = 256
@@ -76,18 +76,18 @@ export function readConversion(pid: Bytes, { consentId, restrictions }: wire.Con
 
 /** `people` are the staff whom she has blocked. */
 export async function fetchOverview(vault: VaultLine, pid: Bytes, people: readonly Bytes[]): Promise<Overview> {
-  const { rows, hasUnknownReaders, signAgain, replacingDefault } = await askVault(vault, QUESTIONS.describe, wire.decodeEffectsReply, pid, people)
+  const { rows, hasUnknownReaders, signAgain, replacingDefault } = await askVault(vault, encodeDescribeEffects({ pid, people }), wire.decodeEffectsReply)
   return { rows, hasUnknownReaders, signAgain: signAgain.map((one) => readConversion(pid, one)), replacingDefault }
 }
 
 export async function fetchPreview(vault: VaultLine, pid: Bytes, people: readonly Bytes[], { operations, openings = [] }: Draft): Promise<Preview> {
-  const { changes, hasUnknownReaders, stillOpen, obstacles, breakGlass } = await askVault(vault, QUESTIONS.preview, wire.decodePreviewReply, pid, operations, openings, people)
+  const { changes, hasUnknownReaders, stillOpen, obstacles, breakGlass } = await askVault(vault, encodePreviewEffects({ pid, operations, openings, people }), wire.decodePreviewReply)
   return { changes, hasUnknownReaders, stillOpen, obstacles, emergency: breakGlass }
 }
 
 /** Return the handles of the two classes that hold allergies and medicines. */
 export async function fetchEssentialClasses(vault: VaultLine, pid: Bytes): Promise<Bytes[]> {
-  const { classes } = await askVault(vault, QUESTIONS.essentials, wire.decodeEssentialsReply, pid)
+  const { classes } = await askVault(vault, encodeNameEssentials({ pid }), wire.decodeEssentialsReply)
   demand(classes.length === 2, 'other classes than allergies and medicines')
   return classes
 }
@@ -96,7 +96,7 @@ export async function fetchEssentialClasses(vault: VaultLine, pid: Bytes): Promi
 export async function fetchVisitHandles(vault: VaultLine, pid: Bytes, ids: readonly string[]): Promise<{ own: Bytes[]; unclear: Bytes[] }[]> {
   const found = []
   for (let at = 0; at < ids.length; at += VISITS_MAX) {
-    const { visits, unclear } = await askVault(vault, QUESTIONS.visits, wire.decodeVisitsReply, pid, ids.slice(at, at + VISITS_MAX))
+    const { visits, unclear } = await askVault(vault, encodeNameVisits({ pid, encounters: ids.slice(at, at + VISITS_MAX) }), wire.decodeVisitsReply)
     found.push(...visits.map((own) => ({ own, unclear })))
   }
   demand(found.length === ids.length && found.every((one) => one.own.length), 'a visit without its handle')

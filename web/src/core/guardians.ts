@@ -9,6 +9,7 @@ import { type Persona, type Wallet, boxSecrets, seedOf } from './keyring'
 import { type Escrow, type Papers } from './papers'
 import { NEVER_MS } from './rows'
 import { encrypt, sealCapsule } from './sealing'
+import { encodeFreeze, encodeGuardianSet, encodeRecoveryStart, encodeUnfreeze } from './wire/requests'
 
 export type Card = Papers['guardian-card']
 export type Request = Papers['recovery-request']
@@ -50,7 +51,7 @@ export function keepBoxes(chain: Bytes, patient: Persona, wallet: Wallet, joint:
 export function nameGuardians(accepted: readonly Accepted[], delayMs: number, escrow: Escrow | null): { operation: Value; terms: Bytes; cards: Card[] } {
   const threshold = majorityOf(accepted.length)
   const commitments = accepted.map(({ pid, salt, guardian }) => tagged('p2pl/guardian/1', pack([pid, salt, guardian]))).sort(compare)
-  const operation = [50, accepted[0]!.pid, threshold, commitments, delayMs, escrow && sha256(escrow.capsule), escrow?.key_epoch ?? 0]
+  const operation = encodeGuardianSet({ pid: accepted[0]!.pid, threshold, guardians: commitments, delayMs, capsule: escrow && sha256(escrow.capsule), keyEpoch: escrow?.key_epoch ?? 0 })
   return {
     operation,
     terms: sha256(pack(operation)),
@@ -102,11 +103,11 @@ export function withApproval(chain: Bytes, request: Request, known: readonly App
 export function startRecovery(request: Request, at: number, approvals: readonly Approval[]): Value {
   const { pid, recovery, key, box } = request.places[at]!
   const signed = approvals.map((one) => one.places[at]!).map(({ salt, guardian, signature }) => [salt, guardian, signature])
-  return [51, pid, recovery, key, box, request.not_after_ms, signed, false]
+  return encodeRecoveryStart({ pid, recovery, key, box, notAfterMs: request.not_after_ms, approvals: signed, isBeyondVeto: false })
 }
 
 type Freeze = Pick<Approval, 'kind' | 'until_ms'>
-const FREEZES = new Map([['freeze', 54], ['unfreeze', 55]])
+const FREEZES = new Map([['freeze', encodeFreeze], ['unfreeze', encodeUnfreeze]])
 
 export const approveFreeze = (chain: Bytes, card: Card, wallet: Wallet, { kind, until_ms }: Freeze): Approval => ({
   kind,
@@ -131,5 +132,5 @@ export function withFreeze(chain: Bytes, card: Card, known: readonly Approval[],
 export function freezing(pid: Bytes, approvals: readonly Approval[]): Value {
   const { kind, until_ms } = approvals[0]!
   const places = approvals.flatMap((one) => one.places).filter((one) => equal(one.pid, pid))
-  return [FREEZES.get(kind)!, pid, until_ms, places.map(({ salt, guardian, signature }) => [salt, guardian, signature])]
+  return FREEZES.get(kind)!({ pid, untilMs: until_ms, approvals: places.map(({ salt, guardian, signature }) => [salt, guardian, signature]) })
 }

@@ -4,6 +4,7 @@ import { type Bytes, compare, concat, hex, random, utf8 } from './bytes'
 import { type Value, pack } from './codec'
 import { sha256, tagged } from './crypto'
 import { type Persona, type Signer } from './keyring'
+import * as wire from './wire/operations'
 
 export interface Compartment { handle: Bytes; name: string | null }
 export type ActorKind = 'person' | 'organisation' | 'role' | 'group'
@@ -53,27 +54,29 @@ export function grant(patient: Persona, wanted: Consent, drawn: Chance): { opera
   })
   const actor = tagged('p2pl/actor/1', pack([drawn.actorSalt, wanted.kind, wanted.reader]))
   const handles = compartments.length ? compartments.map((one) => one.handle) : null
-  const operation: Value = [
-    20, drawn.consentId, patient.did, wanted.capacity ?? 'patient', 'permit', [actor], wanted.purposes, handles, null,
-    wanted.fromMs, wanted.toMs, 0, [], 'policy',
-    commit(drawn.cardSalt, 'application/json', utf8(card)), commit(drawn.cardSalt, 'application/octet-stream', EVIDENCE),
-    wanted.isPlain ? [] : null, wanted.classes ?? null, [], [], [], [],
-  ]
+  const operation: Value = wire.encodeConsentGrant({
+    consentId: drawn.consentId, pid: patient.did, capacity: wanted.capacity ?? 'patient', base: 'permit',
+    actorCommits: [actor], purposes: wanted.purposes, compartments: handles, months: null,
+    validFromMs: wanted.fromMs, validToMs: wanted.toMs, maxUses: 0, exceptions: [], btg: 'policy',
+    docCommit: commit(drawn.cardSalt, 'application/json', utf8(card)),
+    evidenceCommit: commit(drawn.cardSalt, 'application/octet-stream', EVIDENCE),
+    labels: wanted.isPlain ? [] : null, classes: wanted.classes ?? null, records: [], authors: [], encounters: [], btgCommits: [],
+  })
   return { operation, card }
 }
 
-export const withCondition = (granted: Value, template: string, settings: readonly number[]): Value => [118, granted, [template, settings]]
-export const revoke = (consentId: Bytes, reason: RevokeReason = 'withdrawn'): Value => [21, consentId, reason]
-export const nameProxy = (pid: Bytes, proxy: Bytes, powers: readonly string[], fromMs: number, toMs: number): Value =>
-  [22, pid, proxy, 'attorney', powers, fromMs, toMs, commit(random(32), 'application/octet-stream', EVIDENCE)]
-export const limitProxy = (pid: Bytes, proxy: Bytes, sensitive: 'withheld' | 'default'): Value => [28, pid, proxy, sensitive]
-export const endProxy = (pid: Bytes, proxy: Bytes): Value => [23, pid, proxy]
-export const rotateKey = (pid: Bytes, { account, box }: Persona): Value => [3, pid, account, box]
-export const veto = (pid: Bytes, recovery: Bytes): Value => [52, pid, recovery]
-export const finishRecovery = (pid: Bytes, recovery: Bytes): Value => [53, pid, recovery]
+export const withCondition = (granted: Value, template: string, settings: readonly number[]): Value => wire.encodeConsentGrantIf({ terms: granted, condition: [template, settings] })
+export const revoke = (consentId: Bytes, reason: RevokeReason = 'withdrawn'): Value => wire.encodeConsentRevoke({ consentId, reason })
+export const nameProxy = (pid: Bytes, proxy: Bytes, powers: readonly ('read' | 'consent' | 'erase')[], fromMs: number, toMs: number): Value =>
+  wire.encodeProxyGrant({ pid, proxy, kind: 'attorney', powers, validFromMs: fromMs, validToMs: toMs, evidenceCommit: commit(random(32), 'application/octet-stream', EVIDENCE) })
+export const limitProxy = (pid: Bytes, proxy: Bytes, sensitive: 'withheld' | 'default'): Value => wire.encodeProxyLimit({ pid, proxy, sensitive })
+export const endProxy = (pid: Bytes, proxy: Bytes): Value => wire.encodeProxyRevoke({ pid, proxy })
+export const rotateKey = (pid: Bytes, { account, box }: Persona): Value => wire.encodeKeyRotate({ did: pid, key: account, box })
+export const veto = (pid: Bytes, recovery: Bytes): Value => wire.encodeRecoveryVeto({ pid, recovery })
+export const finishRecovery = (pid: Bytes, recovery: Bytes): Value => wire.encodeRecoveryFinalize({ pid, recovery })
 
 export type Verdict = 'justified' | 'unjustified' | 'unclear'
-export const review = (access: Bytes, verdict: Verdict, salt: Bytes, note: string): Value => [31, access, verdict, commit(salt, 'text/plain', utf8(note))]
+export const review = (access: Bytes, verdict: Verdict, salt: Bytes, note: string): Value => wire.encodeBtgReview({ accessId: access, verdict, noteCommit: commit(salt, 'text/plain', utf8(note)) })
 
 interface Body { id: Bytes; body: Bytes; inner: Bytes }
 
@@ -91,7 +94,7 @@ export async function transaction(chain: Bytes, sender: Signer, nonce: number, e
 
 /** A registration for the organisation to sign, as `p2pledger portal admit` reads it (p2pledger/portal/registration_requests.py). */
 export async function slip(chain: Bytes, person: Persona, kind: 'patient' | 'auditor' | 'practitioner', expiresMs: number, cosigner: Bytes): Promise<string> {
-  const operation = [2, person.did, kind, person.account, person.box, person.organisation, random(32)]
+  const operation = wire.encodeIdentityRegister({ did: person.did, kind, key: person.account, box: person.box, organisation: person.organisation, attestationCommit: random(32) })
   const { body, inner } = bodyOf(chain, person, 1, expiresMs, [operation], [cosigner])
   return hex(pack([await person.sign(body), body, inner])).toUpperCase() // QR codes pack capitals tighter
 }

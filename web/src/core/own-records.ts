@@ -7,8 +7,8 @@ import { TooMuch } from './errors'
 import { bytes } from './rows'
 import { type VaultLine, askVault } from './vault'
 import { type CopiedBatch, type OwnReply, type PieceMark, decodeOwnReply, decodeRecordProof } from './wire/records'
+import { encodeFetchOwn, encodeFetchOwnPart } from './wire/requests'
 
-const [OWN, OWN_PART] = [80, 172]
 /** A reply has up to 2 MiB, and a phone holds the records both encrypted and decrypted. */
 const REPLIES_MAX = 64
 /** As of a copy in a file: a phone holds the records sealed and open. */
@@ -25,7 +25,7 @@ async function fetchPieces(vault: VaultLine, refs: readonly Value[]): Promise<{ 
   const parts: OwnReply['parts'] = []
   let start: Value = null
   for (let asked = 0; asked < REPLIES_MAX; asked++) {
-    const reply: OwnReply = await askVault(vault, OWN_PART, decodeOwnReply, start, refs)
+    const reply: OwnReply = await askVault(vault, encodeFetchOwnPart({ start, records: refs }), decodeOwnReply)
     parts.push(...reply.parts)
     start = reply.rest && sourceOf(reply.rest)
     if (start !== null) continue
@@ -55,7 +55,7 @@ export async function fetchCopy(vault: VaultLine): Promise<CopiedBatch[]> {
   let start: Value = null
   let room = COPY_BYTES_MAX
   for (let asked = 0; asked < COPY_REPLIES_MAX && room >= 0; asked++) {
-    const { parts, rest }: OwnReply = await askVault(vault, OWN, decodeOwnReply, start)
+    const { parts, rest }: OwnReply = await askVault(vault, encodeFetchOwn({ start }), decodeOwnReply)
     for (const [mark, data] of parts) {
       room -= data.length
       append(pieces, mark, data)

@@ -7,6 +7,7 @@ import { type Member } from './founding'
 import { type ActorKind } from './operations'
 import { NEVER_MS } from './rows'
 import { decodeSignedName } from './wire/privacy'
+import { encodeReaderBlock } from './wire/operations'
 
 export interface Actor { kind: ActorKind; handle: Bytes }
 
@@ -21,7 +22,7 @@ export function namesActor(commits: readonly Bytes[] | undefined, salt: Bytes, {
   return (commits ?? []).some((one) => equal(one, commit))
 }
 
-export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16)): Value => [85, id, pid, 'patient', kind, handle, NEVER_MS]
+export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16)): Value => encodeReaderBlock({ consentId: id, pid, capacity: 'patient', kind: kind as Exclude<ActorKind, 'role'>, handle, validToMs: NEVER_MS })
 
 export const isPersonalGroup = (handle: Bytes, employer: Bytes): boolean => equal(handle.subarray(0, 8), tagged('p2pl/personal-group/1', employer).subarray(0, 8))
 

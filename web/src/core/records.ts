@@ -12,6 +12,7 @@ import type { ListedBatch, SealedRecord } from './own-records'
 import { sealTo } from './sealing'
 import { rootFromPath } from './verify'
 import { type CopiedBatch, type ManifestEntry, type RecordBatch, decodeCopiedBatch, decodeManifest } from './wire/records'
+import { encodeEraseRequest } from './wire/requests'
 
 type BoxOpener = (sealed: Bytes) => Bytes | null
 export type { CopiedBatch }
@@ -94,5 +95,6 @@ export const ERASED_MAX = 256
 export function askErasure(pid: Bytes, custodianBox: Bytes, records: readonly OwnRecord[]): { id: Bytes; operation: Value; letter: Bytes } {
   const [id, salt] = [random(16), random(32)]
   const refs = records.toSorted((a, b) => compare(a.batch, b.batch) || a.index - b.index).map((one) => [one.batch, one.index])
-  return { id, operation: [56, id, pid, 'patient', sha256(concat(salt, pack(refs))), refs.length], letter: sealTo(custodianBox, pack([id, pid, salt, refs])) }
+  const operation = encodeEraseRequest({ eraseId: id, pid, asker: 'patient', scopeCommit: sha256(concat(salt, pack(refs))), nRecords: refs.length })
+  return { id, operation, letter: sealTo(custodianBox, pack([id, pid, salt, refs])) }
 }

@@ -5,8 +5,8 @@ import { type Value } from './codec'
 import { type Actor } from './readers'
 import { NEVER_MS, type Row } from './rows'
 import { type Condition } from './templates'
+import { encodeDefaultRestore, encodePermissionGrant, encodeRestrict } from './wire/requests'
 
-export const RESTRICT = 25
 const PART_HANDLES_MAX = 64
 
 /** A field that is left out sets no limit. */
@@ -29,10 +29,10 @@ export function restrict(pid: Bytes, wanted: Restricting, id: Bytes = random(16)
   const parts: Value[] = []
   for (let at = 0; at < encounters.length; at += PART_HANDLES_MAX) parts.push([null, null, null, null, [], [], encounters.slice(at, at + PART_HANDLES_MAX)])
   const named = readers.map(({ kind, handle }) => [kind, handle])
-  return [RESTRICT, id, pid, 'patient', 0, toMs, named, purposes, parts, isDefaultOnly ? 'default' : 'everything', conditionRow(condition), madeWith]
+  return encodeRestrict({ consentId: id, pid, capacity: 'patient', validFromMs: 0, validToMs: toMs, readers: named, purposes, parts, against: isDefaultOnly ? 'default' : 'everything', condition: conditionRow(condition), madeWith })
 }
 
 /** `terms` is the operation from `grant`. */
-export const permit = (terms: Value, setsAside: readonly Bytes[], condition?: Condition | null): Value => [26, terms, setsAside, conditionRow(condition)]
+export const permit = (terms: Value, setsAside: readonly Bytes[], condition?: Condition | null): Value => encodePermissionGrant({ terms, setsAside, condition: conditionRow(condition) })
 
-export const restoreDefault = (consentId: Bytes): Value => [27, consentId, 'patient']
+export const restoreDefault = (consentId: Bytes): Value => encodeDefaultRestore({ consentId, capacity: 'patient' })

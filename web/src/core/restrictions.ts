@@ -6,7 +6,7 @@ import { type Value } from './codec'
 import { sourceOf } from './decoding'
 import { type Actor } from './readers'
 import { maybe } from './rows'
-import { type ChartPart, decodeConsentDetail, decodeNamedReader, decodePermissionDetail, decodeRestrict, decodeRestrictionDetail } from './wire/state'
+import { type ChartPart, decodeConsentDetail, decodePermissionDetail, decodeRestrict, decodeRestrictionDetail } from './wire/state'
 
 export const RESTRICTIONS_VERSION = 4
 const RESTRICTION_MARK = utf8('p2pl/restriction/1'.padEnd(32, '\0'))
@@ -22,8 +22,6 @@ export interface Restriction {
   /** The permission that it was written together with. */
   madeWith?: Bytes | null
 }
-
-export const readActor: (value: Value) => Actor = decodeNamedReader
 
 const isOfVisits = ({ compartments, labels, months, classes, records, authors, encounters }: ChartPart) =>
   [compartments, labels, months, classes].every((limit) => limit === null) && !records.length && !authors.length && encounters.length > 0

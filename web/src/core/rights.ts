@@ -1,4 +1,4 @@
-/** A patient's notes and her requests for corrections, at her hospital's vault (p2pledger/vault/rights_wire.py). */
+/** Notes and requests for corrections, at the vault of a patient's hospital (p2pledger/vault/rights_wire.py). */
 
 import { type Bytes, demand, fail } from './bytes'
 import { pack, unpack } from './codec'
@@ -6,15 +6,17 @@ import { list } from './decoding'
 import { sealTo } from './sealing'
 import { type VaultLine, askVault } from './vault'
 import { decodeDone } from './wire/privacy'
+import * as wire from './wire/requests'
 import { type Correction, type DisputedRecord, decodeCorrection, decodeCorrectionsReply } from './wire/rights'
 
-const TAGS = { note: 285, correction: 286, list: 287 }
 const NAME_CHARACTERS_MAX = 300
 
 /** A patient's id at a hospital, and the hospital's box key. */
 export interface Recipient {
   pid: Bytes
   box: Bytes
+  /** The sender's id, if that is a proxy. */
+  proxy: Bytes | null
 }
 /** `id` is random. Keep it for a second attempt, so that nothing is stored twice. */
 export interface Note {
@@ -26,26 +28,38 @@ export interface Note {
 
 const shortened = (text: string) => [...text].slice(0, NAME_CHARACTERS_MAX).join('')
 
-export async function addNote(vault: VaultLine, { pid, box }: Recipient, note: Note): Promise<void> {
-  const content = pack([TAGS.note, pid, note.id, note.text, note.isSensitive, note.language])
-  await askVault(vault, TAGS.note, decodeDone, sealTo(box, content))
+export async function addNote(vault: VaultLine, { pid, box, proxy }: Recipient, note: Note): Promise<void> {
+  const sealed = sealTo(box, pack(wire.encodePatientNote({ ...note, pid, proxy })))
+  await askVault(vault, wire.encodeAddNote({ sealed }), decodeDone)
 }
 
 export async function requestCorrection(
   vault: VaultLine,
-  { pid, box }: Recipient,
-  { id, record, text }: { id: Bytes; record: DisputedRecord; text: string },
+  { pid, box, proxy }: Recipient,
+  { id, record: { title, name, stored }, text }: { id: Bytes; record: DisputedRecord; text: string },
 ): Promise<void> {
-  const { title, name, stored } = record
-  const disputed = [shortened(title), shortened(name), stored && [stored.batchId, stored.index]]
-  await askVault(vault, TAGS.correction, decodeDone, sealTo(box, pack([TAGS.correction, pid, id, disputed, text])))
+  const record = wire.encodeDisputedRecord({
+    title: shortened(title),
+    name: shortened(name),
+    stored: stored && [stored.batchId, stored.index],
+  })
+  const sealed = sealTo(box, pack(wire.encodeCorrectionRequest({ pid, id, record, text, proxy })))
+  await askVault(vault, wire.encodeRequestCorrection({ sealed }), decodeDone)
 }
 
-/** Return all of the caller's requests, oldest first. `open` decrypts with her current box key. */
-export async function fetchCorrections(vault: VaultLine, open: (sealed: Bytes) => Bytes | null): Promise<Correction[]> {
+/** Return the requests that the caller may see, oldest first. `open` decrypts with her current box key. */
+export async function fetchCorrections(
+  vault: VaultLine,
+  pid: Bytes,
+  open: (sealed: Bytes) => Bytes | null,
+): Promise<Correction[]> {
   const found: Correction[] = []
   for (;;) {
-    const { sealed, total } = await askVault(vault, TAGS.list, decodeCorrectionsReply, found.length)
+    const { sealed, total } = await askVault(
+      vault,
+      wire.encodeListCorrections({ pid, start: found.length }),
+      decodeCorrectionsReply,
+    )
     const page = list(decodeCorrection)(unpack(open(sealed) ?? fail('an answer that does not open')))
     found.push(...page)
     if (found.length >= total) return found

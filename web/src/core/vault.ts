@@ -4,23 +4,23 @@ import { type Bytes, hex } from './bytes'
 import { type Value } from './codec'
 import { type Tagged, type TaggedDecoder } from './decoding'
 import { TooMuch } from './errors'
-import { type Row } from './rows'
+import { type Row, number } from './rows'
 import { decodeDone, decodeSlipsReply } from './wire/privacy'
 import { type AccessDetail, decodeDetailsReply } from './wire/vault'
+import { encodeKeepCard, encodeListDetails, encodeListSlips } from './wire/log-requests'
 
-const QUESTIONS = { keepCard: 8, slips: 24, details: 101 }
 /** A reply has 2 MiB, so a server that trickles is given up. */
 const REPLIES_MAX = 80
 
 export interface VaultLine { askVault(kinds: readonly [number, number], ...fields: Value[]): Promise<Row> }
 
-/** Send the question with this tag, and decode the reply. */
-export const askVault = async <T extends Tagged>(vault: VaultLine, question: number, decode: TaggedDecoder<T>, ...fields: Value[]): Promise<T> =>
-  decode([decode.tag, ...(await vault.askVault([question, decode.tag], ...fields))])
+/** Send a request that a function of ./wire has encoded, and decode the reply. */
+export const askVault = async <T extends Tagged>(vault: VaultLine, [tag, ...fields]: Row, decode: TaggedDecoder<T>): Promise<T> =>
+  decode([decode.tag, ...(await vault.askVault([number(tag), decode.tag], ...fields))])
 
-export const handCard = (vault: VaultLine, card: string) => askVault(vault, QUESTIONS.keepCard, decodeDone, card)
+export const handCard = (vault: VaultLine, card: string) => askVault(vault, encodeKeepCard({ card }), decodeDone)
 
-export const fetchSlips = async (vault: VaultLine, pid: Bytes): Promise<string[]> => (await askVault(vault, QUESTIONS.slips, decodeSlipsReply, pid)).slips
+export const fetchSlips = async (vault: VaultLine, pid: Bytes): Promise<string[]> => (await askVault(vault, encodeListSlips({ pid }), decodeSlipsReply)).slips
 
 /** What one request showed or stored, as the custodian says (p2pledger/vault/details_wire.py). */
 export interface Detail { timeMs: number; isWrite: boolean; isCertain: boolean; organisation: Bytes; application: string; records: string[] }
@@ -29,7 +29,7 @@ export interface Detail { timeMs: number; isWrite: boolean; isCertain: boolean; 
 export async function fetchDetailRows(vault: VaultLine, pid: Bytes): Promise<AccessDetail[]> {
   let rows: AccessDetail[] = []
   for (let asked = 0; asked < REPLIES_MAX; asked++) {
-    const { details, total } = await askVault(vault, QUESTIONS.details, decodeDetailsReply, pid, rows.length)
+    const { details, total } = await askVault(vault, encodeListDetails({ pid, start: rows.length }), decodeDetailsReply)
     rows = rows.concat(details)
     if (rows.length >= total) return rows
   }

@@ -15,11 +15,11 @@ import { decrypt } from './opening'
 import { type VaultLine, askVault } from './vault'
 import { decodeDone } from './wire/privacy'
 import { decodeWalletCopyReply } from './wire/wallet'
+import { encodeFetchWalletCopy, encodeKeepWalletCopy } from './wire/log-requests'
 
 /** By the entries' names. `json` is null for an entry that was removed. */
 export type WalletCopy = Record<string, { revision: number; json: string | null }>
 
-const [KEEP, FETCH] = [265, 266]
 const FORMAT = 1
 const [NONCE_BYTES, TAG_BYTES] = [24, 16]
 /** Sizes are multiples of this, so that they say little about the content. */
@@ -75,7 +75,8 @@ export function openCopy(copyKey: Bytes, organisation: Bytes, sealed: Bytes): Wa
 }
 
 export async function fetchSealedCopy(vault: VaultLine, copyKey: Bytes, organisation: Bytes): Promise<Bytes | null> {
-  return (await askVault(vault, FETCH, decodeWalletCopyReply, secretAt(copyKey, organisation, 'name'))).sealed
+  const name = secretAt(copyKey, organisation, 'name')
+  return (await askVault(vault, encodeFetchWalletCopy({ name }), decodeWalletCopyReply)).sealed
 }
 
 export async function storeSealedCopy(
@@ -84,5 +85,6 @@ export async function storeSealedCopy(
   patient: { organisation: Bytes; did: Bytes },
   sealed: Bytes,
 ): Promise<void> {
-  await askVault(vault, KEEP, decodeDone, patient.did, secretAt(copyKey, patient.organisation, 'name'), sealed)
+  const name = secretAt(copyKey, patient.organisation, 'name')
+  await askVault(vault, encodeKeepWalletCopy({ pid: patient.did, name, sealed }), decodeDone)
 }

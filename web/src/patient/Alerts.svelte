@@ -2,9 +2,10 @@
 <script lang="ts">
   import { allowDeskRecovery } from '../core/claim'
   import { veto } from '../core/operations'
+  import { kept } from '../keep'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
-  import Earlier from './Earlier.svelte'
+  import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
   import Servers from './Servers.svelte'
   import Unlock from './Unlock.svelte'
@@ -27,7 +28,7 @@
 {#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
 {#if guardianship?.frozenMs}<p class="note alarm">{about}{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
 {#if hasLostCondition}<p class="note warning">{about}{words.policies.notice} <a href="#may">{words.may.title}</a></p>{/if}
-<Earlier {patient} />
+{#await kept(`escrow/${patient.id}`) then escrow}{#if escrow}<Later>{#snippet children({ Earlier })}<Earlier {patient} />{/snippet}</Later>{/if}{/await}
 {#if deskRecovery?.dueMs}
   <div class="note alarm" role="alert">
     <p>{about}{words.device.deskMoving(shown.moment(deskRecovery.dueMs))}</p>

@@ -11,13 +11,12 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { type Way, words } from '../words'
-  import Claim from './Claim.svelte'
   import Home from './Home.svelte'
   import Houses from './Houses.svelte'
   import Later from './Later.svelte'
+  import Lazy from './Lazy.svelte'
   import OtherPortals from './OtherPortals.svelte'
   import { Patient } from './patient.svelte'
-  import Replacing from './Replacing.svelte'
   import Servers from './Servers.svelte'
   import Start from './Start.svelte'
   import { fetchView } from './view'
@@ -77,7 +76,7 @@
     <main>
       {#key link}
         {#if place === 'claim' || (found.step === 'start' && way === 'code' && !place)}
-          <Claim {ledger} {link} {next} />
+          <Lazy load={() => import('./Claim.svelte')}>{#snippet children({ default: Claim })}<Claim {ledger} {link} {next} />{/snippet}</Lazy>
         {:else if place === 'help'}
           <Later>{#snippet children({ Help })}<Help {ledger} {link} />{/snippet}</Later>
         {:else if link && !(place === 'lost' && found.step === 'recovery')}
@@ -100,9 +99,9 @@
           <Later>{#snippet children({ WayBack })}<WayBack patient={found.patient} done={() => next()} />{/snippet}</Later>
         {:else if found.step === 'replacing'}
           <Title text={words.start.ways.lost} />
-          <Replacing {ledger} members={found.members} {next} />
+          <Later>{#snippet children({ Replacing })}<Replacing {ledger} members={found.members} {next} />{/snippet}</Later>
         {:else if found.step === 'code'}
-          <Claim {ledger} link={found.typed} {next} />
+          <Lazy load={() => import('./Claim.svelte')}>{#snippet children({ default: Claim })}<Claim {ledger} link={found.typed} {next} />{/snippet}</Lazy>
         {:else if found.step === 'houses'}
           <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
         {:else}

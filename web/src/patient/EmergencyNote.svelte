@@ -4,6 +4,9 @@
   import { Explained } from '../core/errors'
   import { type Member, isHospital } from '../core/founding'
   import { sealSummary } from '../core/summary'
+  import { askVault } from '../core/vault'
+  import { decodeDone } from '../core/wire/privacy'
+  import { encodeKeepEmergencyNote } from '../core/wire/requests'
   import { saveAs } from '../files'
   import { memberOf } from '../names'
   import Choice from '../parts/Choice.svelte'
@@ -14,8 +17,6 @@
 
   const { person, patient }: { person: Person; patient: Patient } = $props()
   const told = words.emergency
-  /** The tags of KeepEmergencyNote (p2pledger/vault/discovery_wire.py) and of its reply. */
-  const KEEP_NOTE = [256, 23] as const
   const isOnline = $derived(person.patients.some(({ ledger, persona }) => ledger.hasVault(persona.organisation)))
   const hospitals = $derived(patient.view.members.filter((one) => isHospital(one) || one === patient.house))
 
@@ -29,7 +30,9 @@
   }
 
   async function sendTo(at: Patient, capsule: Uint8Array) {
-    await at.ledger.atVault(at.persona, (vault) => vault.askVault(KEEP_NOTE, at.persona.did, capsule))
+    await at.ledger.atVault(at.persona, (vault) =>
+      askVault(vault, encodeKeepEmergencyNote({ pid: at.persona.did, capsule }), decodeDone),
+    )
   }
 
   async function send() {

@@ -4,7 +4,7 @@
   import { fileRecordsOf } from '../clinical/attachments'
   import { Chart } from '../clinical/chart.svelte'
   import { type Entry } from '../clinical/entries'
-  import { noteTextOf } from '../clinical/patient-notes'
+  import { noteTextOf, proxyIdOf } from '../clinical/patient-notes'
   import { type Source } from '../clinical/source'
   import Summary from '../clinical/Summary.svelte'
   import { type Wallet } from '../core/keyring'
@@ -15,6 +15,10 @@
   import { type Person } from './person.svelte'
   import CorrectionForm from './rights/CorrectionForm.svelte'
   import Rights from './rights/Rights.svelte'
+  import { asPatient } from './rights/sending'
+  import { ownDownloads } from './rights/whole-record'
+  import { rightsWords } from './rights/words'
+  import { carerName } from './sentences'
   import { onlineSources, vaultSource } from './sources'
 
   interface Props {
@@ -59,11 +63,13 @@
 
 {#if person.unreached.length}<p class="note warning">{words.hospitals.unasked(shown.list(person.unreached.map((one) => one.name)))}</p>{/if}
 {#if closed.length}<p class="note warning">{told.closed}</p>{/if}
-<Rights unlocked={{ person, wallet, filed, closed }} {chart} />
+<Rights {chart} {wallet} downloads={ownDownloads(() => ({ person, wallet, filed, closed }))} senders={person.patients.map(asPatient)} />
 <Summary {chart}>
   {#snippet actions(entry)}
     {@const patient = owners.get(entry.source) ?? person.patients.find((one) => one.house.name === entry.source.name)}
-    {#if patient && noteTextOf(entry.resource) === undefined}<CorrectionForm {patient} {entry} />{/if}
+    {@const proxy = proxyIdOf(entry.resource)}
+    {#if patient && proxy}<p>{rightsWords.proxy.author(carerName(patient.view, proxy))}</p>{/if}
+    {#if patient && (proxy || noteTextOf(entry.resource) === undefined)}<CorrectionForm sender={asPatient(patient)} {entry} />{/if}
     {#if entry.record.stored}
       {@const others = marked.filter((one) => one.record !== entry.record)}
       {@const checked = others.length < marked.length}

@@ -58,6 +58,7 @@
     <p>{isLimited ? consentWords.proxy.limited.read : words.may.powers.read}</p>
     <label><input type="checkbox" bind:checked={may.consent} /> {isLimited ? consentWords.proxy.limited.consent : words.may.powers.consent}</label>
     {#if !isLimited}<label><input type="checkbox" bind:checked={may.erase} /> {words.may.powers.erase}</label>{/if}
+    <p class="soft small">{carers.further}</p>
   </fieldset>
   <Choice question={words.allow.long} answers={words.allow.spans} bind:chosen={long} />
 {/snippet}

@@ -23,7 +23,7 @@
   async function open(wallet: Wallet, filed?: { patient: Patient; copy: CopiedBatch[] }) {
     await keepKeys(person.patients[0]!.ledger, wallet)
     void person.findHospitals()
-    const { default: Screen } = await import('./OwnSummary.svelte').catch(() => Promise.reject(new Unavailable('the screen did not load')))
+    const { OwnSummary: Screen } = await import('./record-screens').catch(() => Promise.reject(new Unavailable('the screen did not load')))
     opened = { Screen, wallet, filed }
   }
 

@@ -9,7 +9,6 @@
   import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import Replacing from './Replacing.svelte'
   import { depositSpareKeys } from './spare-keys'
 
   const { ledger, person, next }: { ledger: Ledger; person: Person; next: () => void } = $props()
@@ -39,7 +38,7 @@
   {#if replacing || replaced || waiting || isBackupDue}
     <div class="reminders">
       {#if replacing}
-        <Replacing {ledger} members={replacing} {next} />
+        <Later>{#snippet children({ Replacing })}<Replacing {ledger} members={replacing} {next} />{/snippet}</Later>
         {#if !person.patients.some((one) => memberOf(replacing, one.persona.organisation))}
           <p class="actions"><button onclick={() => dismiss('replacing')}>{told.notThere}</button></p>
         {/if}

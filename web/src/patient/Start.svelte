@@ -4,8 +4,8 @@
   import { keepAll, kept } from '../keep'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import Lazy from './Lazy.svelte'
   import Protect from './Protect.svelte'
-  import ReadWallet from './ReadWallet.svelte'
 
   const { way, next }: { way: 'fresh' | 'words' | 'file'; next: (wallet?: Wallet) => void } = $props()
   const told = words.start
@@ -24,6 +24,6 @@
   <Title text={told.protect} />
   <Protect action={told.go} wallet={restored} alongside={restored && {}} use={(wallet) => next(wallet)} />
 {:else}
-  <ReadWallet from={way} use={restore} />
+  <Lazy load={() => import('./ReadWallet.svelte')}>{#snippet children({ default: ReadWallet })}<ReadWallet from={way} use={restore} />{/snippet}</Lazy>
   <p class="note info">{told.further} <a href="#lost">{told.ways.lost}</a></p>
 {/if}

@@ -1,7 +1,6 @@
 <!-- Which visits a patient hides. Only her records say which there are, so this needs an unlock. -->
 <script lang="ts">
   import { equal } from '../core/bytes'
-  import { Unavailable } from '../core/errors'
   import { type Wallet } from '../core/keyring'
   import Form from '../parts/Form.svelte'
   import { words } from '../words'
@@ -10,7 +9,7 @@
   import { consentWords } from './consent-words'
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
-  import type { PastVisit, VisitList } from './visits'
+  import { type PastVisit, VisitList, daysOf } from './visits'
   import type { Essential } from './withheld'
   import Withheld from './Withheld.svelte'
 
@@ -19,7 +18,6 @@
   const PAGE = 12
   const listable = $derived(patients.filter(({ ledger, persona }) => ledger.hasVault(persona.organisation)))
   const keyOf = (one: PastVisit) => `${one.patient.id} ${one.id}`
-  const loadModule = () => import('./visits').catch(() => Promise.reject(new Unavailable('the screen did not load')))
 
   let lists: VisitList[] = []
   let loaded = $state.raw<{ visits: PastVisit[]; hasMore: boolean; hasGaps: boolean }>()
@@ -32,15 +30,14 @@
 
   async function load() {
     const visits = (await Promise.all(lists.map((one) => one.more()))).flat().sort((a, b) => b.start.localeCompare(a.start))
-    names.visits = (await loadModule()).daysOf(visits)
+    names.visits = daysOf(visits)
     await Promise.all(listable.map((one) => names.keepVisits(one)))
     loaded = { visits, hasMore: lists.some((one) => one.hasMore), hasGaps: lists.some((one) => one.hasGaps) }
   }
 
   async function open(wallet: Wallet) {
-    const visits = await loadModule()
     opened = wallet
-    lists = listable.map((one) => new visits.VisitList(one, wallet))
+    lists = listable.map((one) => new VisitList(one, wallet))
     await load()
   }
 

@@ -1,13 +1,12 @@
 <!-- Warns that a choice withholds allergies or medicines, and names them. Only her records can, so that needs her wallet. -->
 <script lang="ts">
   import { untrack } from 'svelte'
-  import { Unavailable } from '../core/errors'
   import { type Wallet } from '../core/keyring'
   import Trouble from '../parts/Trouble.svelte'
   import { consentWords } from './consent-words'
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
-  import type { Essential, Essentials } from './withheld'
+  import { type Essential, type Essentials, loadEssentials } from './withheld'
 
   interface Props {
     patients: readonly Patient[]
@@ -27,7 +26,6 @@
   const lists = $derived([{ lead: told.these, names: namesOf(true) }, { lead: told.perhaps, names: namesOf(undefined) }].filter((one) => one.names.size))
 
   async function load(opened: Wallet) {
-    const { loadEssentials } = await import('./withheld').catch(() => Promise.reject(new Unavailable('the screen did not load')))
     loaded = await loadEssentials(listable, opened)
   }
 

@@ -2,18 +2,21 @@
 
 import { recordKey } from '../clinical/source'
 import { type Permission } from '../core/affairs'
-import { fail, hex } from '../core/bytes'
+import { type Bytes, fail, hex, unhex } from '../core/bytes'
 import { firstBoxSecrets } from '../core/claim'
+import { unpack } from '../core/codec'
+import { list } from '../core/decoding'
 import { Unavailable } from '../core/errors'
-import { type Wallet } from '../core/keyring'
+import { type Wallet, boxSecrets } from '../core/keyring'
 import { boxOpener } from '../core/opening'
 import { type SealedRecord, fetchCopy, fetchManifests, fetchRecords } from '../core/own-records'
 import { type CopiedBatch, type ListedRecord, type ShelvedRecord, listBatch } from '../core/records'
+import { bytes } from '../core/rows'
 import { decodeRecordedBatch } from '../core/wire/records'
 import { keep, kept } from '../keep'
 import { shown, words } from '../words'
 import { type Patient } from './patient.svelte'
-import { allBoxSecrets } from './spare-keys'
+import { depositSpareKeys, prepareSpareKeys } from './spare-keys'
 import { type Kind, kindOf } from './titles'
 
 /** One hospital's vault records, listed but not yet fetched. */
@@ -62,6 +65,15 @@ async function decrypt(patient: Patient, wanted: readonly ListedRecord[], sealed
   }
   if (records.length) await keep(`shelves/${patient.id}`, { ...(await kept(`shelves/${patient.id}`)), ...shelvesOf(records) })
   return records
+}
+
+/** Return the wallet's box secrets and those of lost phones. The caller reports records that none of them opens. */
+async function allBoxSecrets(patient: Patient, wallet: Wallet): Promise<Bytes[]> {
+  const own = boxSecrets(wallet, patient.persona.organisation)
+  await prepareSpareKeys(wallet, patient.house)
+  const sealed = await depositSpareKeys(patient)
+  const opened = sealed && boxOpener(own[0]!)(sealed)
+  return [...new Set([...own, ...(opened ? list(bytes)(unpack(opened)) : [])].map(hex))].map(unhex)
 }
 
 /** List the records in the hospital's vault, or in a file from its desk. Throws ProofError and Unavailable. */

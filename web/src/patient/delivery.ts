@@ -2,11 +2,12 @@
 
 import { hex } from '../core/bytes'
 import { type Value } from '../core/codec'
-import { handCard } from '../core/vault'
+import { askVault, handCard } from '../core/vault'
+import { encodeKeepReaderNote } from '../core/wire/log-requests'
+import { decodeDone } from '../core/wire/privacy'
 import { keep, kept } from '../keep'
 import { type Patient } from './patient.svelte'
 
-const KEEP_NOTE = [180, 23] as const
 const TRIES = 3
 
 /** The patient herself, or her carer, whose `persona` then has the patient's id and hospital. */
@@ -36,7 +37,7 @@ export async function deliver(patient: Sender): Promise<void> {
       // All cards go first, because a vault of 0.2.0 hangs up at the first note.
       for (const [id, { card, note }] of due) if (card) await handCard(vault, card).then(() => setUndelivered(patient, id, { card: null, note }), console.warn)
       for (const [id, { card, note }] of Object.entries(await undeliveredOf(patient))) {
-        if (!card) await vault.askVault(KEEP_NOTE, persona.did, note).then(() => setUndelivered(patient, id, null))
+        if (!card) await askVault(vault, encodeKeepReaderNote({ pid: persona.did, note }), decodeDone).then(() => setUndelivered(patient, id, null))
       }
     }).catch(console.warn)
   }

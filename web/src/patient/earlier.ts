@@ -8,7 +8,8 @@ import { recoveryId, recoveryLabel } from '../core/guardians'
 import { type Persona, type Wallet, boxSecrets } from '../core/keyring'
 import { decrypt, openCapsule, readJointKey } from '../core/opening'
 import { type Escrow } from '../core/papers'
-import { bytes, number, row } from '../core/rows'
+import { bytes, row } from '../core/rows'
+import { decodeSharesReply } from '../core/wire/recovery'
 import { type Ledger } from '../ledger'
 
 /** The wallet that opens old records, too. The server must reach as many validators as the joint key needs. */
@@ -18,8 +19,8 @@ export async function withEarlierKeys(ledger: Ledger, patient: Persona, wallet: 
   const recovery = recoveryId(patient.did, patient.account)
   const shares = new Map<number, Bytes>()
   const failures = await ledger.askEach(patient, async (session) => {
-    const [, index, , , released] = await session.call('shares', [2, recovery, [[capsule, key_epoch]]])
-    shares.set(number(index), bytes(row(released)[0]))
+    const { index, shares: released } = await session.ask('shares', decodeSharesReply, [2, recovery, [[capsule, key_epoch]]])
+    shares.set(index, bytes(released[0]))
   })
   if (shares.size < joint.commitments.length) throw failures.find((one) => one instanceof Refused) ?? new Unavailable('too few validators')
   const [reader] = boxSecrets(wallet, patient.organisation)

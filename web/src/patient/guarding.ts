@@ -7,7 +7,7 @@ import { tagged } from '../core/crypto'
 import { Code, Explained, WrongLink, unless } from '../core/errors'
 import { type Card, guardianSeed } from '../core/guardians'
 import { type Wallet, signerOf } from '../core/keyring'
-import { bytes, row } from '../core/rows'
+import { decodeGuardiansReply } from '../core/wire/recovery'
 import { keep, kept } from '../keep'
 import { type Ledger } from '../ledger'
 import { consentWords } from './consent-words'
@@ -39,8 +39,8 @@ export async function keepCard(name: string, card: Card): Promise<void> {
 /** Return the guardianship at one hospital if this guardian is part of it now. It is a node's word, and decides nothing. */
 export async function guardianshipAt(ledger: Ledger, { organisation, pid, salt, guardian }: Card['places'][number], wallet: Wallet) {
   const asker = { organisation, ...signerOf(guardianSeed(wallet, pid, salt, guardian)) }
-  const reply = await ledger.ask(asker, (session) => session.call('guardians', pid, salt, null)).catch(unless(Code.role))
-  const held = reply && readGuardianship(row(unpack(bytes(reply[0]))), ledger.nowMs())
+  const reply = await ledger.ask(asker, (session) => session.ask('guardians', decodeGuardiansReply, pid, salt, null)).catch(unless(Code.role))
+  const held = reply && readGuardianship(unpack(reply.guardianship), ledger.nowMs())
   return held?.commitments.some((one) => equal(one, tagged('p2pl/guardian/1', pack([pid, salt, guardian])))) ? held : null
 }
 

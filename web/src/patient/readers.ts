@@ -3,12 +3,14 @@
 import { SvelteMap } from 'svelte/reactivity'
 import { type Permission } from '../core/affairs'
 import { type Bytes, concat, equal, hex } from '../core/bytes'
+import { sourceOf } from '../core/decoding'
 import { Code } from '../core/errors'
 import { type Line } from '../core/log'
-import { type ActorKind } from '../core/operations'
 import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle } from '../core/readers'
-import { readActor } from '../core/restrictions'
-import { type Row, bytes, maybe, row, text } from '../core/rows'
+import { type Row } from '../core/rows'
+import { askVault } from '../core/vault'
+import { type ReaderNote, decodeCredential, decodeReaderNotesReply } from '../core/wire/readers'
+import { encodeListReaderNotes } from '../core/wire/requests'
 import { kept } from '../keep'
 import { staffId } from '../names'
 import { shown, words } from '../words'
@@ -18,7 +20,6 @@ import { who } from './sentences'
 import { isStaff } from './view'
 
 const ROLES = ['physician', 'nurse', 'pharmacist', 'paramedic', 'therapist', 'clerk', 'claims', 'researcher', 'auditor']
-const LIST_NOTES = [181, 181] as const
 
 export interface Reader extends Actor {
   name: string
@@ -75,7 +76,7 @@ export function knownReaders(person: Person): ListedReader[] {
 export async function onAllDevices({ ledger, persona }: Patient, reader: Reader): Promise<Reader> {
   if (reader.kind !== 'person') return reader
   const held = await ledger.ask(persona, (session) => ledger.rows(session, 'credential', ROLES.map((role) => concat(reader.handle, roleHandle(role)))))
-  const handle = held.flatMap((one) => row(one[6])).map((group) => bytes(row(group)[0])).find((one) => isPersonalGroup(one, reader.employer))
+  const handle = held.flatMap((one) => decodeCredential(one).groups).map((group) => group.handle).find((one) => isPersonalGroup(one, reader.employer))
   return handle ? { ...reader, kind: 'group', handle, device: reader.handle } : reader
 }
 
@@ -86,16 +87,13 @@ export const hasBlocked = ({ view }: Patient, actor: Actor, setAside: readonly B
   view.permissions.some((one) => !one.isRevoked && one.toMs > view.provenMs && blocks(one, actor) && !setAside.some((id) => equal(id, one.consent)))
 
 /** Return the name in a vault's note, if the chain and the employer's signature bear it out. */
-export async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, [, opening, signed, device]: Row): Promise<string | undefined> {
-  const [salt, kind, handle] = row(opening)
-  const actor = { kind: text(kind) as ActorKind, handle: bytes(handle) }
-  if (permission.actors?.length !== 1 || !namesActor(permission.actors, bytes(salt), actor)) return undefined
+export async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, { actor, name: signed, device }: ReaderNote): Promise<string | undefined> {
+  if (permission.actors?.length !== 1 || !namesActor(permission.actors, actor.salt, actor)) return undefined
   if (actor.kind === 'role') return equal(actor.handle, roleHandle('physician')) ? words.allow.doctors : undefined
   if (actor.kind !== 'group') return readers.find((one) => one.kind === actor.kind && equal(one.handle, actor.handle))?.name
 
-  const did = maybe(bytes, device)
-  const listed = did && readers.find((one) => equal(one.handle, did))
-  const named = signed ? checkName(patient.ledger.chain, patient.view.members, row(signed)) : listed && (await onAllDevices(patient, listed))
+  const listed = device && readers.find((one) => equal(one.handle, device))
+  const named = signed ? checkName(patient.ledger.chain, patient.view.members, sourceOf(signed)) : listed && (await onAllDevices(patient, listed))
   if (named && equal(named.handle, actor.handle)) return named.name
   const employer = patient.view.members.find((one) => isPersonalGroup(actor.handle, one.organisation))
   return employer && words.looked.somebody(employer.name)
@@ -107,12 +105,12 @@ export async function fetchReaderNames(patient: Patient, readers: readonly Liste
   const given = (await kept(`given/${id}`)) ?? {}
   const unnamed = view.permissions.filter((one) => !one.isBlock && !one.restriction && !one.isForAnybody && !given[hex(one.consent)])
   if (!unnamed.length || !ledger.hasVault(persona.organisation)) return {}
-  const [notes] = await ledger.atVault(persona, (vault) => vault.askVault(LIST_NOTES, view.pid))
+  const { notes } = await ledger.atVault(persona, (vault) => askVault(vault, encodeListReaderNotes({ pid: view.pid }), decodeReaderNotesReply))
   const names: Record<string, NamedActor> = {}
   for (const permission of unnamed) {
-    const note = row(notes).map(row).find(([consent]) => equal(bytes(consent), permission.consent))
+    const note = notes.find((one) => equal(one.consentId, permission.consent))
     const name = note && (await nameInNote(patient, readers, permission, note))
-    if (name) names[hex(permission.consent)] = { ...readActor(row(note[1]).slice(1)), name }
+    if (name) names[hex(permission.consent)] = { kind: note.actor.kind, handle: note.actor.handle, name }
   }
   return names
 }

@@ -8,7 +8,9 @@ import { type Approval, type Card, type Request, startRecovery, withApproval } f
 import { type Wallet, personaAt, signerOf, withEntry } from '../core/keyring'
 import { requestFor } from '../core/links'
 import { finishRecovery } from '../core/operations'
-import { bytes, row } from '../core/rows'
+import { bytes } from '../core/rows'
+import { decodeGuardiansReply } from '../core/wire/recovery'
+import { decodePatientRecovery } from '../core/wire/state'
 import { keepKey, keptPersona } from '../device'
 import { forget, keep, keepAll, kept } from '../keep'
 import { type Ledger } from '../ledger'
@@ -71,7 +73,7 @@ export async function advance(ledger: Ledger, recovering: Recovering): Promise<S
 async function advanceAt(ledger: Ledger, { request, approvals }: Recovering, at: number): Promise<Stage> {
   const { organisation, pid, recovery } = request.places[at]!
   const persona = (await keptPersona(organisation))!
-  const look = () => ledger.ask(persona, (session) => session.call('guardians', pid, null, recovery)).catch(unless(Code.role))
+  const look = () => ledger.ask(persona, (session) => session.ask('guardians', decodeGuardiansReply, pid, null, recovery)).catch(unless(Code.role))
   let found = await look()
   const isNew = found === null
   if (isNew) {
@@ -80,8 +82,8 @@ async function advanceAt(ledger: Ledger, { request, approvals }: Recovering, at:
     found = await look()
   }
   if (found === null) return 'stopped'
-  const fields = row(unpack(bytes(found[1])))
-  if (fields[6] === 'final') return 'done'
+  const fields = unpack(bytes(found.recovery))
+  if (decodePatientRecovery(fields).progress === 'final') return 'done'
   const { dueMs } = readRecovery(recovery, fields)
   const anybody = { ...persona, ...signerOf(random(32)) } // the new key may send nothing until it is in place
   const height = isNew || ledger.nowMs() < dueMs ? null : await ledger.submit(anybody, finishRecovery(pid, recovery)).catch(unless(Code.timelock))

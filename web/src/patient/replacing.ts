@@ -10,7 +10,8 @@ import { Code, Explained, Refused, unless } from '../core/errors'
 import { type Member } from '../core/founding'
 import { type Persona, type Wallet, personaAt, withEntry } from '../core/keyring'
 import { rotateKey } from '../core/operations'
-import { bytes, maybe } from '../core/rows'
+import { decodeAccountReply } from '../core/wire/chain'
+import { decodeKeyOwner } from '../core/wire/state'
 import { deviceKey } from '../device'
 import { type Kept, forget, keep, keepAll, kept } from '../keep'
 import { type Ledger } from '../ledger'
@@ -23,12 +24,13 @@ export const successorOf = (wallet: Wallet): Wallet => ({ ...wallet, secret: ran
 
 /** Return the id for which a key signs, as a node says, or null. */
 export const registeredId = (ledger: Ledger, persona: Persona): Promise<Bytes | null> =>
-  ledger.ask(persona, async (session) => maybe(bytes, (await session.call('account'))[2]))
+  ledger.ask(persona, async (session) => (await session.ask('account', decodeAccountReply)).identity)
 
 /** Return the id that a key has or had, or null. Nodes of 0.2.0 refuse to prove that a key is unknown. */
 export async function provenOwner(ledger: Ledger, persona: Persona) {
   const [owner] = (await ledger.ask(persona, (session) => ledger.rows(session, 'keyOwner', [persona.account])).catch(unless(Code.role))) ?? []
-  return owner ? { id: bytes(owner[1]), isRetired: owner[2] !== null } : null
+  const found = owner && decodeKeyOwner(owner)
+  return found ? { id: found.id, isRetired: found.retired !== null } : null
 }
 
 /** Like `registeredId`, but a denial is checked against a proof, because it would leave the lost phone working. */

@@ -14,12 +14,14 @@ def describe_correction(employer: Employer, vault: Vault, request: CorrectionReq
     manifests, record = list(vault.chart(request.pid)), request.record
     with employer.tables.reading() as rows:
         number = patient_number(rows, employer.people, request.pid)
+        proxy = request.proxy and patient_number(rows, employer.people, request.proxy)
     return {
         "pid": request.pid.hex(),
         "id": request.id.hex(),
         "text": request.text,
         "patient": number,
         "patientName": patient_name(vault, manifests),
+        "proxy": proxy,
         "title": record.title,
         "record": record.name if record.stored is None else record_titles(manifests, [record.stored])[0],
     }

@@ -80,15 +80,3 @@ export const decodeAccess = record<Access>({
   consentId: nullable(bytes16),
   cosigners: list(bytes32),
 })
-
-/** `p2pledger.health.identity.directory.KeyOwner` */
-export interface KeyOwner {
-  kind: 'identity' | 'organisation'
-  id: Bytes
-  retired: number | null
-}
-export const decodeKeyOwner = record<KeyOwner>({
-  kind: oneOf('identity', 'organisation'),
-  id: bytes16,
-  retired: nullable(integer),
-})

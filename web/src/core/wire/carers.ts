@@ -114,3 +114,12 @@ export const decodeProxyReadReply = tagged<ProxyReadReply>(267, {
   windows: list(tuple(list(decodeRecordRef), boolean, oneOf('full', 'limited', 'none'))),
   origins: list(decodeRecordOrigin),
 })
+
+/** `p2pledger.vault.wire.RecordsReply` */
+export interface RecordsReply {
+  tag: 22
+  records: Array<Bytes>
+}
+export const decodeRecordsReply = tagged<RecordsReply>(22, {
+  records: list(bytes),
+})

@@ -2,7 +2,7 @@
 
 import { type Bytes } from '../bytes'
 import { bytes16, fixedBytes, integer, list, nullable, oneOf, record, tagged } from '../decoding'
-import { text } from '../rows'
+import { bytes, text } from '../rows'
 
 /** `p2pledger.vault.wire.Done` */
 export interface Done {
@@ -107,4 +107,13 @@ export const decodeSignedName = record<SignedName>({
   handle: bytes16,
   name: text,
   signature: fixedBytes(64),
+})
+
+/** `p2pledger.vault.portal_wire.SpareKeysReply` */
+export interface SpareKeysReply {
+  tag: 182
+  sealed: Bytes
+}
+export const decodeSpareKeysReply = tagged<SpareKeysReply>(182, {
+  sealed: bytes,
 })

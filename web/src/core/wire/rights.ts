@@ -24,12 +24,14 @@ export interface CorrectionRequest {
   id: Bytes
   record: DisputedRecord
   text: string
+  proxy: Bytes | null
 }
 export const decodeCorrectionRequest = tagged<CorrectionRequest>(286, {
   pid: bytes16,
   id: bytes16,
   record: decodeDisputedRecord,
   text: text,
+  proxy: nullable(bytes16),
 })
 
 /** `p2pledger.vault.rights_wire.CorrectionAnswer` */

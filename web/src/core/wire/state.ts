@@ -78,6 +78,18 @@ export const decodeIdentity = record<Identity>({
   revoked: nullable(integer),
 })
 
+/** `p2pledger.health.identity.directory.KeyOwner` */
+export interface KeyOwner {
+  kind: 'identity' | 'organisation'
+  id: Bytes
+  retired: number | null
+}
+export const decodeKeyOwner = record<KeyOwner>({
+  kind: oneOf('identity', 'organisation'),
+  id: bytes16,
+  retired: nullable(integer),
+})
+
 /** `p2pledger.health.identity.guardian_state.GuardianSet` */
 export interface GuardianSet {
   tag: 50

@@ -71,7 +71,7 @@
           <div class="switcher"><Switcher current={id} /></div>
           {#if unreached.length}<p class="note warning">{told.unreached(shown.list(unreached))}</p>{/if}
           {#if screen === 'records' && reading.length}
-            <CarerRecords name={cared.name} appointments={reading} isPartial={reading.length < cared.pids.length} />
+            <CarerRecords name={cared.name} appointments={reading} />
           {:else if screen === 'may' && consenting.length}
             <CarerPermissions {person} {cared} appointments={consenting} />
           {:else if screen === 'allow' && consenting.length}

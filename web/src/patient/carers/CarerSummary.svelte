@@ -1,18 +1,64 @@
-<!-- The clinical summary from the vaults at which a carer may read. -->
+<!-- The clinical summary from the vaults at which a carer may read, and what else she may do with these records. -->
 <script lang="ts">
   import { onMount } from 'svelte'
   import { Chart } from '../../clinical/chart.svelte'
+  import { type Source } from '../../clinical/source'
   import Summary from '../../clinical/Summary.svelte'
+  import { equal } from '../../core/bytes'
+  import { isHospital } from '../../core/founding'
+  import { type Wallet } from '../../core/keyring'
   import { shown, words } from '../../words'
   import { consentWords } from '../consent-words'
-  import { type Appointment } from './appointments'
-  import { carerSource } from './reading'
+  import CorrectionForm from '../rights/CorrectionForm.svelte'
+  import Rights from '../rights/Rights.svelte'
+  import { type Sender } from '../rights/sending'
+  import { type Downloads, gathering } from '../rights/whole-record'
+  import { rightsWords } from '../rights/words'
+  import { type Appointment, personaFor } from './appointments'
+  import { carerSource, collectAsCarer } from './reading'
 
-  const { appointments, isPartial }: { appointments: Appointment[]; isPartial: boolean } = $props()
+  const { name, wallet, appointments }: { name: string; wallet: Wallet; appointments: Appointment[] } = $props()
   const chart = new Chart()
+  let sources = $state.raw<{ source: Source; appointment: Appointment }[]>([])
   /** The hospitals that have records outside a vault. A gateway serves patients and staff, but not proxies. */
   let closed = $state.raw<string[]>()
   let turn: Promise<unknown> = Promise.resolve()
+
+  /** A carer cannot find out where else the person is a patient, so any other hospital may have records. */
+  const isPartial = $derived(
+    appointments[0]!.self.view.members.some(
+      (member) =>
+        isHospital(member) && !appointments.some((one) => equal(one.hospital.organisation, member.organisation)),
+    ),
+  )
+  const missing = $derived([
+    ...(closed?.length ? [consentWords.carers.closed(shown.list(closed))] : []),
+    ...(isPartial ? [rightsWords.proxy.elsewhere] : []),
+  ])
+
+  const downloads: Downloads = {
+    knownGaps: () => [
+      ...missing,
+      ...(appointments.some((one) => one.isLimited) ? [consentWords.carers.powers.limited] : []),
+    ],
+    async fetchWholeRecord(onFetched) {
+      const found = await Promise.all(sources.map(({ appointment }) => fetchFrom(appointment, onFetched)))
+      const gaps = new Set([...found.flatMap((one) => one.gaps), ...downloads.knownGaps()])
+      return { holdings: found.flatMap((one) => one.holdings), gaps: [...gaps] }
+    },
+  }
+
+  async function fetchFrom(appointment: Appointment, onFetched: (count: number) => void) {
+    const { holdings, gaps, lacks, collect } = gathering(appointment.hospital.name, onFetched)
+    await collect((collector) => collectAsCarer(appointment, inTurn, collector))
+    if (!gaps.length && !holdings.some((one) => one.records.length)) lacks('nothing')
+    return { holdings, gaps }
+  }
+
+  function asCarer(appointment: Appointment): Sender {
+    const { self, hospital } = appointment
+    return { self, hospital, persona: personaFor(appointment), proxy: self.view.pid }
+  }
 
   function inTurn<T>(work: () => Promise<T>): Promise<T> {
     const result = turn.then(work, work)
@@ -26,7 +72,11 @@
     const offered = await self.ledger
       .recordSources(hospital.organisation)
       .catch(() => ({ vault: true, gateway: false }))
-    if (offered.vault) void chart.add(carerSource(appointment, inTurn))
+    if (offered.vault) {
+      const source = carerSource(appointment, inTurn)
+      sources = [...sources, { source, appointment }]
+      void chart.add(source)
+    }
     return offered.gateway || !offered.vault ? [hospital.name] : []
   }
 
@@ -42,6 +92,15 @@
 {#if !closed}
   <p role="status">{words.working}</p>
 {:else}
-  {#if closed.length}<p class="note warning">{consentWords.carers.closed(shown.list(closed))}</p>{/if}
-  {#if chart.hospitals.length}<Summary {chart} />{/if}
+  {#if missing.length}<p class="note {closed.length ? 'warning' : 'info'}">{missing.join(' ')}</p>{/if}
+  {#if chart.hospitals.length}
+    {@const writers = appointments.filter((one) => one.powers.includes('consent')).map(asCarer)}
+    <Rights {chart} {wallet} {downloads} senders={appointments.map(asCarer)} {writers} actingFor={name} />
+    <Summary {chart}>
+      {#snippet actions(entry)}
+        {@const from = sources.find((one) => one.source === entry.source)}
+        {#if from}<CorrectionForm sender={asCarer(from.appointment)} {entry} actingFor={name} />{/if}
+      {/snippet}
+    </Summary>
+  {/if}
 {/if}

@@ -9,8 +9,10 @@ import { Code, Explained, Refused } from '../../core/errors'
 import { type Chance, type Consent, grant } from '../../core/operations'
 import { permit } from '../../core/restricting'
 import { withDetail } from '../../core/restrictions'
-import { bytes, row } from '../../core/rows'
+import { askVault } from '../../core/vault'
 import { decodeConsentStateReply } from '../../core/wire/carers'
+import { decodeReaderNotesReply } from '../../core/wire/readers'
+import { encodeListNotesAsProxy, encodeReaderNote } from '../../core/wire/requests'
 import { decodeConsent } from '../../core/wire/state'
 import { words } from '../../words'
 import { type Sender, deliver, setUndelivered, undeliveredOf } from '../delivery'
@@ -18,8 +20,6 @@ import { essentialsId } from '../essentials'
 import { type ListedReader, type Reader, nameInNote } from '../readers'
 import { hasRestrictions } from '../restricting'
 import { type Appointment, personaFor } from './appointments'
-
-const LIST_NOTES = [268, 181] as const
 
 export interface Wish {
   reader: Reader
@@ -54,10 +54,12 @@ export async function fetchNames(
   organisations: readonly ListedReader[],
 ): Promise<Record<string, string | undefined>> {
   const { self, pid } = appointment
-  const [notes] = await self.ledger.atVault(personaFor(appointment), (vault) => vault.askVault(LIST_NOTES, pid))
+  const { notes } = await self.ledger.atVault(personaFor(appointment), (vault) =>
+    askVault(vault, encodeListNotesAsProxy({ pid }), decodeReaderNotesReply),
+  )
   const names: Record<string, string | undefined> = {}
-  for (const note of row(notes).map(row)) {
-    const permission = permissions.find((one) => equal(one.consent, bytes(note[0])))
+  for (const note of notes) {
+    const permission = permissions.find((one) => equal(one.consent, note.consentId))
     if (permission) names[hex(permission.consent)] = await nameInNote(self, organisations, permission, note)
   }
   return names
@@ -103,7 +105,11 @@ export async function allow(appointment: Appointment, wish: Wish, drawn: Chance)
   const operations = []
   for (const [wanted, own] of halves) {
     const { operation, card } = grant(personaFor(appointment), wanted, own)
-    const note = [own.consentId, [own.actorSalt, reader.kind, reader.handle], reader.signed ?? null, null]
+    const note = encodeReaderNote({
+      consentId: own.consentId,
+      actor: [own.actorSalt, reader.kind, reader.handle],
+      name: reader.signed ?? null,
+    })
     await setUndelivered(senderOf(appointment, known), hex(own.consentId), { card, note })
     operations.push(hasRestrictions(self) ? permit(operation, []) : operation)
   }

@@ -7,15 +7,16 @@ import { type Value, pack, unpack } from '../../core/codec'
 import { said, x25519 } from '../../core/crypto'
 import { sourceOf } from '../../core/decoding'
 import { Code, Refused } from '../../core/errors'
-import { type Row, bytes, number, row } from '../../core/rows'
+import { type Row, row } from '../../core/rows'
 import { type VaultLine, askVault } from '../../core/vault'
-import { type DraftedAccess, decodeProxyReadReply } from '../../core/wire/carers'
+import { type DraftedAccess, decodeProxyReadReply, decodeRecordsReply } from '../../core/wire/carers'
+import { encodeDraftProxyRead, encodeFetchRecords, encodeRecordWindow } from '../../core/wire/requests'
+import { type RecordRef, decodeRecordRef } from '../../core/wire/vault'
 import type { Access } from '../../staff/reading'
 import { openRecords } from '../../staff/shares'
+import type { Collector } from '../rights/gateway-records'
 import { type Appointment, personaFor } from './appointments'
 
-const DRAFT = 267
-const FETCH = [1, 22] as const
 const PURPOSES = ['FAMRQT', 'PWATRNY']
 /** The place of `reader_eph_x25519` in an AccessRequest, which `pop` follows. */
 const KEY_AND_PROOF_AT = 12
@@ -24,7 +25,12 @@ const [FETCHED_MAX, WINDOW_MAX] = [256, 1024]
 /** The pauses between tries, because the vault's node may be a block behind the one that has decided. */
 const PAUSES_MS = [200, 400, 800, 1600]
 
-const keyOf = (ref: Value | undefined) => recordKey(bytes(row(ref)[0]), number(row(ref)[1]))
+const CLASSES = [...new Set(Object.values(SELECTORS).flatMap((one) => one.classes))]
+
+/** Runs one request at a time, because the hospitals of one chart can share the carer's key and its nonces. */
+export type InTurn = <T>(work: () => Promise<T>) => Promise<T>
+
+const keyOf = ({ batchId, index }: RecordRef) => recordKey(batchId, index)
 
 /** Sign and send a request that the vault has drafted, unless it is about somebody else. */
 async function requestAccess({ self, pid, hospital }: Appointment, drafted: DraftedAccess): Promise<Access> {
@@ -40,8 +46,8 @@ async function requestAccess({ self, pid, hospital }: Appointment, drafted: Draf
 
 async function fetchSome(vault: VaultLine, access: Access, wanted: Row, tried = 0): Promise<Row[]> {
   try {
-    const [records] = await vault.askVault(FETCH, access.id, access.salt, access.scope, wanted)
-    return row(records).map((one) => row(unpack(bytes(one))))
+    const request = encodeFetchRecords({ accessId: access.id, salt: access.salt, scope: access.scope, wanted })
+    return (await askVault(vault, request, decodeRecordsReply)).records.map((one) => row(unpack(one)))
   } catch (error) {
     if (!(error instanceof Refused && error.code === Code.notFound && tried < PAUSES_MS.length)) throw error
     await new Promise((done) => setTimeout(done, PAUSES_MS[tried]))
@@ -63,7 +69,9 @@ async function fetchSealed(vault: VaultLine, access: Access): Promise<Row[]> {
 async function requestWindows(appointment: Appointment, windows: readonly Value[]) {
   const { ledger, persona } = appointment.self
   const atVault = <T>(work: (vault: VaultLine) => Promise<T>) => ledger.atVault(personaFor(appointment), work)
-  const reply = await atVault((vault) => askVault(vault, DRAFT, decodeProxyReadReply, appointment.pid, windows))
+  const reply = await atVault((vault) =>
+    askVault(vault, encodeDraftProxyRead({ pid: appointment.pid, windows }), decodeProxyReadReply),
+  )
   demand(reply.windows.length === windows.length, 'other windows than were asked for')
   const accesses: Access[] = []
   for (const draft of reply.accesses) {
@@ -72,16 +80,13 @@ async function requestWindows(appointment: Appointment, windows: readonly Value[
   }
 
   const origins = new Map(
-    reply.origins.map(({ ref, server, name, links }) => [
-      keyOf(sourceOf(ref)),
-      { server, name, links: new Map(links) },
-    ]),
+    reply.origins.map(({ ref, server, name, links }) => [keyOf(ref), { server, name, links: new Map(links) }]),
   )
 
-  async function open(refs: Row): Promise<SourceRecord[]> {
+  async function open(refs: RecordRef[]): Promise<SourceRecord[]> {
     const [keys, records] = [new Set(refs.map(keyOf)), [] as SourceRecord[]]
     for (const access of accesses) {
-      const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(ref)))
+      const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(decodeRecordRef(ref))))
       for await (const record of openRecords(ledger, persona, { ...access, sealed })) {
         records.push(fromVault({ ...record, origin: origins.get(recordKey(record.batch, record.index)) }))
       }
@@ -92,19 +97,42 @@ async function requestWindows(appointment: Appointment, windows: readonly Value[
     count: refs.length,
     hasMore,
     coverage,
-    open: () => open(refs.map(sourceOf)),
+    open: () => open(refs),
   }))
 }
 
-/** `inTurn` runs one request at a time, because the hospitals of one chart can share the carer's key and its nonces. */
-export function carerSource(appointment: Appointment, inTurn: <T>(work: () => Promise<T>) => Promise<T>): Source {
+/** Read every record in the vault that the carer may see. A window has the files of documents only if it names them. */
+export async function collectAsCarer(appointment: Appointment, inTurn: InTurn, collector: Collector): Promise<void> {
+  const seen = new Set<string>()
+  for (const selector of [
+    { classes: CLASSES, types: [] },
+    { classes: ['document'], types: ['Binary'] },
+  ])
+    for (let [skip, hasMore] = [0, true]; hasMore; skip += WINDOW_MAX) {
+      const window = encodeRecordWindow({ ...selector, skip, count: WINDOW_MAX })
+      const page = (await inTurn(() => requestWindows(appointment, [window])))[0]!
+      const records = await page.open()
+      collector.add(records.filter(({ key }) => !seen.has(key) && seen.add(key))) // A new record shifts the pages.
+      if (records.length < page.count || (page.coverage !== 'full' && !appointment.isLimited))
+        collector.lacks('partial')
+      demand(!page.hasMore || page.count === WINDOW_MAX, 'a page that ends too early')
+      hasMore = page.hasMore
+    }
+}
+
+export function carerSource(appointment: Appointment, inTurn: InTurn): Source {
   const loaded = new Map<Section, number>()
   const request = (windows: readonly Value[]) => inTurn(() => requestWindows(appointment, windows))
 
   async function* read(wanted: Wanted, skipped: (section: Section) => number): AsyncGenerator<Page> {
     const asked = wanted.map(({ section, count }) => {
       const { classes, types = [], priority } = SELECTORS[section]
-      return [priority ? [priority] : classes, types, skipped(section), Math.min(count, WINDOW_MAX), null, false]
+      return encodeRecordWindow({
+        classes: priority ? [priority] : classes,
+        types,
+        skip: skipped(section),
+        count: Math.min(count, WINDOW_MAX),
+      })
     })
     const windows = await request(asked)
     for (const [at, { section }] of wanted.entries()) {
@@ -124,7 +152,8 @@ export function carerSource(appointment: Appointment, inTurn: <T>(work: () => Pr
         () => 0,
       ),
     async binary(id) {
-      const [found] = await request([[['other', 'document'], ['Binary'], 0, 1, id, false]])
+      const selector = { classes: ['other', 'document'], types: ['Binary'], resourceId: id }
+      const [found] = await request([encodeRecordWindow({ ...selector, skip: 0, count: 1 })])
       return found!.hasMore ? null : ((await found!.open())[0] ?? null)
     },
   }

@@ -7,11 +7,11 @@
   import { requestCorrection } from '../../core/rights'
   import { type DisputedRecord } from '../../core/wire/rights'
   import Form from '../../parts/Form.svelte'
-  import { type Patient } from '../patient.svelte'
-  import { sendTo } from './sending'
+  import { type Sender, sendTo } from './sending'
   import { rightsWords } from './words'
 
-  const { patient, entry }: { patient: Patient; entry: Entry } = $props()
+  /** `actingFor` is the patient's name, if a carer asks. */
+  const { sender, entry, actingFor }: { sender: Sender; entry: Entry; actingFor?: string } = $props()
   const sentences = rightsWords.correction
   let text = $state('')
   let isSent = $state(false)
@@ -27,7 +27,7 @@
     if (!text.trim()) throw new Explained(rightsWords.empty)
     if (attempt?.text !== text.trim()) attempt = { id: random(16), text: text.trim() }
     const request = { ...attempt, record: disputed(entry) }
-    await sendTo(patient, (vault, recipient) => requestCorrection(vault, recipient, request), sentences.full)
+    await sendTo(sender, (vault, recipient) => requestCorrection(vault, recipient, request), sentences.full)
     isSent = true
   }
 </script>
@@ -36,7 +36,7 @@
   <summary>{sentences.ask}</summary>
   {#if !isSent}
     <Form action={sentences.send} work={send}>
-      <p>{sentences.lead(patient.house.name)}</p>
+      <p>{sentences.lead(sender.hospital.name)} {actingFor && rightsWords.proxy.shared(actingFor)}</p>
       <label class="field">
         {sentences.text}
         <textarea required rows="3" dir="auto" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea>

@@ -1,4 +1,4 @@
-<!-- The patient's requests for corrections at each hospital, with their answers. -->
+<!-- The requests for corrections at each hospital, with their answers. A carer sees only her own. -->
 <script lang="ts">
   import { hex } from '../../core/bytes'
   import { type Wallet, boxSecrets } from '../../core/keyring'
@@ -6,32 +6,37 @@
   import { dueMsOf, fetchCorrections } from '../../core/rights'
   import Trouble from '../../parts/Trouble.svelte'
   import { shown, words } from '../../words'
-  import { type Patient } from '../patient.svelte'
-  import { type Person } from '../person.svelte'
+  import { carerName } from '../sentences'
+  import { type Sender } from './sending'
   import { rightsWords } from './words'
 
-  const { person, wallet }: { person: Person; wallet: Wallet } = $props()
+  const { senders, wallet }: { senders: readonly Sender[]; wallet: Wallet } = $props()
   const sentences = rightsWords.correction
 
   /** Null if the hospital takes no requests online. */
-  async function fetchFrom({ ledger, persona }: Patient) {
+  async function fetchFrom({ self, persona }: Sender) {
+    const { ledger } = self
     if (!(await ledger.recordSources(persona.organisation)).vault) return null
-    const open = boxOpener(boxSecrets(wallet, persona.organisation)[0]!)
-    return ledger.atVault(persona, (vault) => fetchCorrections(vault, open))
+    const open = boxOpener(boxSecrets(wallet, self.persona.organisation)[0]!)
+    return ledger.atVault(persona, (vault) => fetchCorrections(vault, persona.did, open))
   }
 </script>
 
 <h2>{rightsWords.panels.corrections}</h2>
 <p>{sentences.how}</p>
-{#each person.patients as patient (patient.id)}
-  <h3>{patient.house.name}</h3>
-  {#await fetchFrom(patient)}
+{#each senders as sender (hex(sender.persona.did))}
+  <h3>{sender.hospital.name}</h3>
+  {#await fetchFrom(sender)}
     <p role="status">{words.working}</p>
   {:then corrections}
     {#each corrections?.toReversed() ?? [] as { request, timeMs, answer } (hex(request.id))}
+      {@const carer = request.proxy && !sender.proxy && carerName(sender.self.view, request.proxy)}
       <div class="note info">
         <p><strong dir="auto">{request.record.title}</strong></p>
-        <p>{sentences.asked(shown.day(timeMs))} <q dir="auto">{request.text}</q></p>
+        <p>
+          {carer ? rightsWords.proxy.asked(shown.day(timeMs), carer) : sentences.asked(shown.day(timeMs))}
+          <q dir="auto">{request.text}</q>
+        </p>
         {#if answer}
           <p>
             <strong>{sentences.verdicts[answer.verdict]}</strong>
@@ -43,7 +48,7 @@
         {/if}
       </div>
     {:else}
-      <p class="soft">{corrections ? sentences.none : rightsWords.byHand(patient.house.name)}</p>
+      <p class="soft">{corrections ? sentences.none : rightsWords.byHand(sender.hospital.name)}</p>
     {/each}
   {:catch error}
     <Trouble {error} />

@@ -1,4 +1,4 @@
-<!-- The patient saves her whole record as FHIR, or a summary as PDF. What a file lacks is said here and in the file. -->
+<!-- The patient or her carer saves the whole record as FHIR, or a summary as PDF. What a file lacks is said here and in the file. -->
 <script lang="ts">
   import { onDestroy } from 'svelte'
   import { type Chart } from '../../clinical/chart.svelte'
@@ -8,10 +8,10 @@
   import { language, words } from '../../words'
   import { bundleOf } from './fhir-bundle'
   import { completeSummary, summaryOf } from './summary-document'
-  import { type Unlocked, fetchWholeRecord, knownGapsAt, unaskedHospitals } from './whole-record'
+  import { type Downloads } from './whole-record'
   import { rightsWords } from './words'
 
-  const { unlocked, chart }: { unlocked: Unlocked; chart: Chart } = $props()
+  const { downloads, chart, isCarer }: { downloads: Downloads; chart: Chart; isCarer: boolean } = $props()
   const sentences = rightsWords.download
   let fetched = $state<number>()
   let saved = $state.raw<{ gaps: string[]; message: string }>()
@@ -26,7 +26,7 @@
     saved = undefined
     fetched = 0
     try {
-      const { holdings, gaps } = await fetchWholeRecord(unlocked, (count) => (fetched = (fetched ?? 0) + count))
+      const { holdings, gaps } = await downloads.fetchWholeRecord((count) => (fetched = (fetched ?? 0) + count))
       saveAs(fileName(sentences.files.records, gaps, 'json'), bundleOf(holdings, gaps, new Date()))
       const count = holdings.reduce((sum, one) => sum + one.records.length, 0)
       saved = { gaps, message: sentences.savedRecords(words.count(count)) }
@@ -38,11 +38,10 @@
   async function savePdf() {
     saved = undefined
     const loading = import('./pdf-writer').catch(() => Promise.reject(new Unavailable('the PDF writer did not load')))
-    const [{ writePdf }, unasked] = await Promise.all([loading, unaskedHospitals(unlocked.person)])
+    const [{ writePdf }] = await Promise.all([loading, downloads.findHospitals?.()])
     await completeSummary(chart, () => isOpen)
     if (!isOpen) return
-    const known = unlocked.person.patients.flatMap((one) => knownGapsAt(one, unlocked))
-    const { gaps, ...summary } = summaryOf(chart, [...unasked, ...known])
+    const { gaps, ...summary } = summaryOf(chart, downloads.knownGaps())
     saveAs(fileName(sentences.files.summary, gaps, 'pdf'), await writePdf(summary, language, rightsWords.pdf))
     saved = { gaps, message: sentences.savedSummary }
   }
@@ -50,7 +49,9 @@
 
 <h2>{rightsWords.panels.download}</h2>
 <Form action={sentences.pdf} work={savePdf}><p>{sentences.pdfWhat}</p></Form>
-<Form action={sentences.fhir} work={saveFhir}><p class="second">{sentences.fhirWhat}</p></Form>
+<Form action={sentences.fhir} work={saveFhir}>
+  <p class="second">{isCarer ? rightsWords.proxy.download : sentences.fhirWhat}</p>
+</Form>
 {#if fetched}<p class="soft small">{sentences.progress(words.count(fetched))}</p>{/if}
 <div role="status">
   {#if saved}
@@ -60,7 +61,7 @@
     </div>
   {/if}
 </div>
-<p class="soft small">{sentences.unprotected}</p>
+<p class="soft small">{isCarer ? rightsWords.proxy.unprotected : sentences.unprotected}</p>
 
 <style>
   .small {

@@ -1,19 +1,23 @@
-<!-- The patient adds a note to her chart at one hospital. -->
+<!-- The patient or her carer adds a note to her chart at one hospital. -->
 <script lang="ts">
-  import { random } from '../../core/bytes'
+  import { hex, random } from '../../core/bytes'
   import { MESSAGE_CHARACTERS_MAX } from '../../core/privacy'
   import { Explained } from '../../core/errors'
   import { addNote } from '../../core/rights'
   import Choice from '../../parts/Choice.svelte'
   import Form from '../../parts/Form.svelte'
   import { language } from '../../words'
-  import { type Person } from '../person.svelte'
-  import { sendTo } from './sending'
+  import { type Sender, sendTo } from './sending'
   import { rightsWords } from './words'
 
-  const { person, added }: { person: Person; added: () => unknown } = $props()
-  const sentences = rightsWords.note
-  const hospitals = $derived(Object.fromEntries(person.patients.map((one) => [one.id, one.house.name])))
+  const { senders, actingFor, added }: { senders: readonly Sender[]; actingFor?: string; added: () => unknown } =
+    $props()
+  const sentences = $derived(
+    actingFor === undefined
+      ? rightsWords.note
+      : { ...rightsWords.note, ...rightsWords.proxy, lead: rightsWords.proxy.lead(actingFor) },
+  )
+  const hospitals = $derived(Object.fromEntries(senders.map((one) => [hex(one.persona.did), one.hospital.name])))
   let chosen = $state<string>()
   let text = $state('')
   let isSensitive = $state(false)
@@ -23,12 +27,12 @@
   async function send() {
     storedAt = ''
     if (!text.trim()) throw new Explained(rightsWords.empty)
-    const patient = person.patients.find((one) => one.id === chosen) ?? person.patients[0]!
+    const sender = senders.find((one) => hex(one.persona.did) === chosen) ?? senders[0]!
     const note = { id, text: text.trim(), isSensitive, language }
-    await sendTo(patient, (vault, recipient) => addNote(vault, recipient, note), sentences.full)
+    await sendTo(sender, (vault, recipient) => addNote(vault, recipient, note), sentences.full)
     id = random(16)
     text = ''
-    storedAt = patient.house.name
+    storedAt = sender.hospital.name
     void added()
   }
 </script>
@@ -37,7 +41,7 @@
 <Form action={sentences.send} work={send}>
   <p>{sentences.lead}</p>
   <p class="note warning small">{sentences.notUrgent}</p>
-  {#if person.hasSeveral}<Choice question={sentences.where} answers={hospitals} bind:chosen />{/if}
+  {#if senders.length > 1}<Choice question={sentences.where} answers={hospitals} bind:chosen />{/if}
   <label class="field">
     {sentences.text}
     <textarea required rows="5" dir="auto" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea>

@@ -1,15 +1,28 @@
-<!-- What a patient can do with her open records besides reading them. -->
+<!-- What a patient or her carer can do with the open records besides reading them. -->
 <script lang="ts">
   import { type Chart } from '../../clinical/chart.svelte'
+  import { type Wallet } from '../../core/keyring'
   import Corrections from './Corrections.svelte'
   import Download from './Download.svelte'
   import NoteForm from './NoteForm.svelte'
-  import { type Unlocked } from './whole-record'
+  import { type Sender } from './sending'
+  import { type Downloads } from './whole-record'
   import { rightsWords } from './words'
 
   type Panel = keyof typeof rightsWords.panels
 
-  const { unlocked, chart }: { unlocked: Unlocked; chart: Chart } = $props()
+  interface Props {
+    chart: Chart
+    wallet: Wallet
+    downloads: Downloads
+    senders: readonly Sender[]
+    /** Those of the senders who may add a note. */
+    writers?: readonly Sender[]
+    /** The patient's name, if a carer has opened the records. */
+    actingFor?: string
+  }
+
+  const { chart, wallet, downloads, senders, writers = senders, actingFor }: Props = $props()
   const panels = Object.keys(rightsWords.panels) as Panel[]
   let open = $state<Panel>()
 </script>
@@ -24,11 +37,13 @@
 {#if open}
   <section class="card" aria-label={rightsWords.panels[open]}>
     {#if open === 'download'}
-      <Download {unlocked} {chart} />
+      <Download {downloads} {chart} isCarer={actingFor !== undefined} />
+    {:else if open === 'note' && !writers.length}
+      <p>{rightsWords.proxy.noNotes}</p>
     {:else if open === 'note'}
-      <NoteForm person={unlocked.person} added={() => chart.refresh('asked')} />
+      <NoteForm senders={writers} {actingFor} added={() => chart.refresh('asked')} />
     {:else}
-      <Corrections person={unlocked.person} wallet={unlocked.wallet} />
+      <Corrections {senders} {wallet} />
     {/if}
   </section>
 {/if}

@@ -99,7 +99,8 @@ function sectionOf(chart: Chart, section: Section, hasGaps: boolean): Paragraph[
   const { failed, hasMore, mayLackTests, emptiness } = completenessOf(chart, section)
   const isEmpty = !rows.length && !ended.length
   const empty = clinicalWords.empty[hasGaps && emptiness === 'noneRecorded' ? 'noneVisible' : emptiness]
-  const endedText = ({ title, badges, date }: Entry) => joinTexts([title, badges[0]?.text, dateText(date)], ' · ')
+  const endedText = ({ title, badges, date, source }: Entry) =>
+    joinTexts([title, badges[0]?.text, dateText(date), source.name], ' · ')
   return [
     ...paragraph('heading', clinicalWords.sections[section]),
     ...paragraph('warning', failed.length && clinicalWords.missing(shown.list(failed))),

@@ -29,6 +29,16 @@ export interface WholeRecord {
   gaps: string[]
 }
 
+/** Where the patient's or her carer's files come from. */
+export interface Downloads {
+  /** `onFetched` is told how many more records have arrived. */
+  fetchWholeRecord(onFetched: (count: number) => void): Promise<WholeRecord>
+  /** Ask the other members once more whether they know this person. */
+  findHospitals?(): Promise<unknown>
+  /** Return sentences about what the open chart lacks without knowing it. */
+  knownGaps(): string[]
+}
+
 const GROUP_BYTES = 16 * 2 ** 20
 const GROUP_RECORDS = 500
 const sentences = rightsWords.gaps
@@ -59,7 +69,7 @@ async function collectFromVault(patient: Patient, { wallet, filed }: Unlocked, c
 }
 
 /** Return sentences about what a hospital's records lack even if it answers. */
-export function knownGapsAt(patient: Patient, { filed, closed }: Unlocked): string[] {
+function knownGapsAt(patient: Patient, { filed, closed }: Unlocked): string[] {
   const reasons = {
     filed: filed?.patient === patient,
     closed: closed.includes(patient),
@@ -69,12 +79,11 @@ export function knownGapsAt(patient: Patient, { filed, closed }: Unlocked): stri
   return names.filter((why) => reasons[why]).map((why) => sentences[why](patient.house.name))
 }
 
-async function fetchHospital(patient: Patient, unlocked: Unlocked, onFetched: (count: number) => void) {
-  const hospital = patient.house.name
+/** Gathers one hospital's records from its sources. A source that fails keeps what has arrived, and stops no other. */
+export function gathering(hospital: string, onFetched: (count: number) => void) {
   const { holdings, gaps }: WholeRecord = { holdings: [], gaps: [] }
   const lacks: Collector['lacks'] = (why) => void gaps.push(sentences[why](hospital))
 
-  /** A failure keeps what has arrived, and does not stop the other sources. */
   async function collect(work: (collector: Collector) => Promise<void>) {
     const holding: Holding = { hospital, records: [] }
     holdings.push(holding)
@@ -88,6 +97,11 @@ async function fetchHospital(patient: Patient, unlocked: Unlocked, onFetched: (c
     })
   }
 
+  return { holdings, gaps, lacks, collect }
+}
+
+async function fetchHospital(patient: Patient, unlocked: Unlocked, onFetched: (count: number) => void) {
+  const { holdings, gaps, lacks, collect } = gathering(patient.house.name, onFetched)
   const isFiled = unlocked.filed?.patient === patient
   const offered = await patient.ledger.recordSources(patient.persona.organisation).catch(() => null)
   if (!offered) lacks('silent')
@@ -101,9 +115,8 @@ async function fetchHospital(patient: Patient, unlocked: Unlocked, onFetched: (c
   return { holdings, gaps }
 }
 
-/** Ask the other members once more whether they know this person, and return a sentence about each that has not said. */
-export async function unaskedHospitals(person: Person): Promise<string[]> {
-  await person.findHospitals()
+/** Return a sentence about each member that has not said whether it knows this person. */
+function unaskedHospitals(person: Person): string[] {
   const { ledger, view } = person.patients[0]!
   const isKnown = (name: string) => person.patients.some((one) => one.house.name === name)
   const unconnected = view.members.filter((one) => isHospital(one) && !ledger.hasServer(one.organisation))
@@ -113,12 +126,22 @@ export async function unaskedHospitals(person: Person): Promise<string[]> {
   ]
 }
 
-/** `onFetched` is told how many more records have arrived. */
-export async function fetchWholeRecord(unlocked: Unlocked, onFetched: (count: number) => void): Promise<WholeRecord> {
-  const unasked = await unaskedHospitals(unlocked.person)
+async function fetchWholeRecord(unlocked: Unlocked, onFetched: (count: number) => void): Promise<WholeRecord> {
+  await unlocked.person.findHospitals()
+  const unasked = unaskedHospitals(unlocked.person)
   const found = await Promise.all(unlocked.person.patients.map((one) => fetchHospital(one, unlocked, onFetched)))
   return {
     holdings: found.flatMap((one) => one.holdings),
     gaps: [...new Set([...found.flatMap((one) => one.gaps), ...unasked])],
   }
 }
+
+/** `unlocked` is called anew each time, because loading the chart finds out more. */
+export const ownDownloads = (unlocked: () => Unlocked): Downloads => ({
+  fetchWholeRecord: (onFetched) => fetchWholeRecord(unlocked(), onFetched),
+  findHospitals: () => unlocked().person.findHospitals(),
+  knownGaps: () => [
+    ...unaskedHospitals(unlocked().person),
+    ...unlocked().person.patients.flatMap((one) => knownGapsAt(one, unlocked())),
+  ],
+})

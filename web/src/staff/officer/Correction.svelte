@@ -28,6 +28,7 @@
 <li>
   <h2>{sentences.requested(shown.moment(correction.timeMs))}</h2>
   <p class="note"><q dir="auto">{correction.text}</q></p>
+  {#if correction.proxy}<p class="note warning">{sentences.byProxy(correction.proxy)}</p>{/if}
   <div class="grid">
     <div>
       <dl class="facts">
