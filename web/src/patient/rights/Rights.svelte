@@ -1,5 +1,6 @@
 <!-- What a patient or her carer can do with the open records besides reading them. -->
 <script lang="ts">
+  import { untrack } from 'svelte'
   import { type Chart } from '../../clinical/chart.svelte'
   import { type Wallet } from '../../core/keyring'
   import Corrections from './Corrections.svelte'
@@ -25,6 +26,14 @@
   const { chart, wallet, downloads, senders, writers = senders, actingFor }: Props = $props()
   const panels = Object.keys(rightsWords.panels) as Panel[]
   let open = $state<Panel>()
+  let hasNewNote = $state(false)
+
+  // A chart ignores a refresh while it is still loading, and that load may have begun before the note was stored.
+  $effect(() => {
+    if (!hasNewNote || chart.isLoading || chart.isRefreshing) return
+    hasNewNote = false
+    void untrack(() => chart.refresh('asked'))
+  })
 </script>
 
 <div class="actions">
@@ -41,7 +50,7 @@
     {:else if open === 'note' && !writers.length}
       <p>{rightsWords.proxy.noNotes}</p>
     {:else if open === 'note'}
-      <NoteForm senders={writers} {actingFor} added={() => chart.refresh('asked')} />
+      <NoteForm senders={writers} {actingFor} added={() => (hasNewNote = true)} />
     {:else}
       <Corrections {senders} {wallet} />
     {/if}
