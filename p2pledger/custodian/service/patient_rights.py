@@ -1,6 +1,6 @@
 """Handle the requests of `vault.rights_wire`: check who is asking, and decrypt or encrypt their contents."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar, assert_never
 
@@ -78,7 +78,7 @@ class RightsRequests:
         return content
 
     async def _identify(
-        self, caller: AccountKey, pid: bytes, powers: Collection[Power]
+        self, caller: AccountKey, pid: bytes, powers: tuple[Power, ...]
     ) -> tuple[Identity, Bytes16 | None]:
         """Return the caller, and their id if they are a proxy with these powers rather than the patient herself."""
         acting = await self.proxies.acting(pid, caller, "read")
