@@ -17,8 +17,8 @@ import pytest
 TIERS = ("fast", "full", "system", "extended")
 
 GROUPS = {
-    "seeds": 10,
-    "mutants": 3,
+    "seeds": 20,
+    "mutants": 5,
     "model": 1,
     "releases": 1,
     "orders": 1,

@@ -82,6 +82,7 @@ async def test_all_killed_at_once_keep_what_was_acknowledged(consortium):
     await agree(cluster, running.receipts)
 
 
+@pytest.mark.extended("processes")
 async def test_what_was_submitted_in_bulk_through_a_node_that_is_killed_is_decided_once(consortium):
     """The node that took them in dies with a request half answered: another gets the identical bytes, each place has
     one outcome, and what was told before is what is proven after.

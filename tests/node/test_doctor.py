@@ -11,6 +11,7 @@ import trio
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended("processes")
 async def test_a_process_that_stands_still_is_named_from_afar_and_at_home(consortium):
     """Through the own node, and at the home itself with what lets it go on."""
     cluster = consortium(4)

@@ -125,6 +125,7 @@ async def test_guardians_recover_a_lost_wallet_and_a_veto_stops_them(family: Fam
         await family.types(*consent, family.folder / "consent.card", *family.owner("newer"))
 
 
+@pytest.mark.extended("processes")
 async def test_old_records_open_with_the_recovered_wallet(family: Family) -> None:
     """F-23: what was sealed to the lost wallet opens with the shares of three validators, while the fourth is down."""
     cluster, folder = family.cluster, family.folder

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.process
 NEW = "new machine"
 
 
+@pytest.mark.extended("processes")
 async def test_two_of_four_holders_leave_and_no_record_stays_shut(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

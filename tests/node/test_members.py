@@ -103,6 +103,7 @@ async def test_a_burnt_machine_is_replaced(consortium: Callable[..., Cluster], t
     await cluster.wait_ready("new machine", *others)
 
 
+@pytest.mark.extended("processes")
 async def test_a_seat_is_out_for_a_time_and_another_gets_a_new_key(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -12,6 +12,7 @@ from p2pledger.primitives import limits
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended("processes")
 async def test_the_release_benchmark_reads_a_chart_and_seven_allergies(tmp_path: Path) -> None:
     """Every step is measured. test_bench_guard.py compares the measurements, on a quiet machine."""
     async with open_read_setup(tmp_path / "consortium") as setup:
@@ -29,6 +30,7 @@ def test_the_cost_of_the_client_port_is_measured_on_transactions_that_all_succee
     assert all(spent_us > 0 for spent_us in measure(tmp_path, 1_500))
 
 
+@pytest.mark.extended("processes")
 def test_a_large_file_is_taken_in_with_little_memory(tmp_path: Path) -> None:
     """`python -m bench.micro intake`, shortly: the chart fills more than one batch, each as large as can be."""
     (taken,) = intake.measure(tmp_path, "ndjson", [limits.FHIR_FILE_BYTES_MAX + intake.MEGABYTE])

@@ -58,6 +58,7 @@ def refounded(cluster: Cluster, homes: dict[str, Path]) -> Cluster:
     return Cluster([Member(one.name, one.home, one) for one in created], load_founding(Layout(created[0].home)))
 
 
+@pytest.mark.extended("processes")
 async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_chain(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -66,6 +66,7 @@ async def test_validators_make_a_key_and_release_to_a_reader(
     await metric_becomes(cluster, cluster.names[0], "p2pledger_release_refused_total", 1)
 
 
+@pytest.mark.extended("processes")
 async def test_a_ceremony_survives_a_kill_at_each_of_its_steps(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:
@@ -94,6 +95,7 @@ async def test_a_ceremony_survives_a_kill_at_each_of_its_steps(
     assert chart.opened(heard.replies[:3], active=key).content_key == chart.content_keys[0]
 
 
+@pytest.mark.extended("processes")
 async def test_a_release_survives_a_kill_at_each_of_its_steps(consortium: Callable[..., Cluster]) -> None:
     """The reader gets its shares from the others, later from the victim too; every entry is reported (I-9)."""
     cluster = await sealed_to(consortium)
@@ -170,6 +172,7 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
     await sharing_comes(cluster, cluster.names, 2)
 
 
+@pytest.mark.extended("processes")
 async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.process
 WITHIN_S = 30.0
 
 
+@pytest.mark.extended("processes")
 async def test_a_spare_votes_when_its_node_dies_and_the_node_when_its_spare_stands_still(consortium):
     """Who stands by follows the chain, and knows what the other has said; nobody sees one key contradict itself."""
     cluster = consortium(4)

@@ -60,6 +60,7 @@ def vault_of(home: Path, replicas: dict[str, str]) -> Iterator[VaultOf]:
         process.wait()
 
 
+@pytest.mark.extended("processes")
 async def test_a_chart_outlives_its_vault(consortium: Callable[..., Cluster], tmp_path: Path) -> None:
     """By the commands that people type: copied, audited, lost, read all the same, mended; a changed byte is told."""
     with trio.fail_after(8 * PATIENCE_S):

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.slow
 SITUATIONS = ("epoch_entered", "members changed", "new rules", "copy", "crash")
 
 
+@pytest.mark.long
 def test_members_come_and_go() -> None:
     """From epoch to epoch nothing is forked or lost, and every correct validator votes."""
     reached: Counter[str] = Counter()

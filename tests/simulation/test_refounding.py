@@ -24,6 +24,7 @@ def test_nothing_promised_is_lost_and_no_second_chain_is_followed(seed: int) -> 
     assert "promises kept" in told("refounded", seed)
 
 
+@pytest.mark.long
 def test_four_become_seven_and_four_again_under_load() -> None:
     """F-70: a dead member and the primary are among those who leave, and no patient's registration is lost."""
     assert "through 4 epochs" in told("changing", 1)

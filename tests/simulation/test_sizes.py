@@ -17,7 +17,7 @@ def test_small_consortia_survive_the_unkind_network(n: int) -> None:
         assert max(result.heights) >= 20
 
 
-@pytest.mark.parametrize("n", [13, 25, 50])
+@pytest.mark.parametrize("n", [13, 25, pytest.param(50, marks=pytest.mark.long)])
 def test_large_consortia_agree(n: int) -> None:
     """A transaction handed to each of three nodes is executed everywhere."""
     world = World(n, n)
