@@ -72,5 +72,7 @@ async def test_failed_and_slow_requests_show_in_the_metrics(autojump_clock: trio
 
     endpoint = Middleware(LimitsSection(), metrics).wrap(handler, "/{type}")
     for _ in range(11):
-        await endpoint(Request({"type": "http", "method": "GET", "headers": [], "query_string": b"", "client": None}))
+        await endpoint(
+            Request({"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b"", "client": None})
+        )
     assert shows(metrics, "GatewayErrors") and shows(metrics, "GatewaySlow")

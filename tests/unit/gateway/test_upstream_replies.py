@@ -5,6 +5,7 @@ import json
 import httpx2
 import pytest
 
+from p2pledger.gateway.files.large_json import TextWithFiles
 from p2pledger.gateway.writes.sent_bundles import EntryRequest
 from p2pledger.gateway.writes.upstream_replies import require_all_stored, send_record, send_transaction
 from p2pledger.http.errors import RequestError
@@ -39,7 +40,7 @@ THERE = {"Location": f"{BASE}/Flag/a/_history/2"}
 )
 async def test_a_single_write(request_, reply, expected):
     try:
-        assert (await send_record(upstream(lambda _: reply), request_, b"{}")).identifier == expected
+        assert (await send_record(upstream(lambda _: reply), request_, TextWithFiles(b"{}"))).identifier == expected
     except RequestError as failure:
         assert (failure.fault.status, b"HIV" in failure.fault.body) == (expected, False)
 
@@ -64,7 +65,7 @@ GOOD = {"status": "201 Created", "location": "Flag/a/_history/1"}
 async def test_a_transaction_with_a_failed_entry_fails_and_says_what_was_stored(responses, status, severities):
     reply = httpx2.Response(200, json={"resourceType": "Bundle", "entry": [{"response": one} for one in responses]})
     with pytest.raises(RequestError) as caught:
-        require_all_stored(await send_transaction(upstream(lambda _: reply), [CREATE, CREATE], b"{}"))
+        require_all_stored(await send_transaction(upstream(lambda _: reply), [CREATE, CREATE], TextWithFiles(b"{}")))
     fault = caught.value.fault
     _, *issues = json.loads(fault.body)["issue"]
     assert (fault.status, [one["severity"] for one in issues], b"HIV" in fault.body) == (status, severities, False)
