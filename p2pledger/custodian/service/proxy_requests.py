@@ -62,7 +62,7 @@ class ProxyRequests:
     async def acting(self, pid: bytes, account: AccountKey, power: Power) -> tuple[Identity, Proxy] | None:
         """Return the caller and their appointment, if they have this power for one of our patients now.
 
-        Unlike the chain, this refuses a proxy whose own guardians have frozen their key as stolen.
+        A proxy whose own guardians have frozen their key as stolen has no power, under any protocol version.
         """
         state = Overlay(NOTHING)
         await self._load(state, state_keys.key_owner(account))

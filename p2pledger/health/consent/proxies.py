@@ -166,6 +166,12 @@ def acting(pid: bytes, author: AccountKey, power: Power, time_ms: int, state: St
     return None if has_lapsed else proxy
 
 
+def is_frozen_key(author: AccountKey, time_ms: int, state: StateView) -> bool:
+    """Return whether its owner's guardians have frozen this key. Before protocol version 4, a proxy still acts then."""
+    identity = directory.identity_by_key(author, state)
+    return identity is not None and guardian_state.is_frozen(identity.did, time_ms, state)
+
+
 # Authorisation checks
 
 

@@ -44,6 +44,7 @@ def grant(operation: ConsentGrant | ConsentGrantIf | PermissionGrant, call: Call
     """Store a consent. A limited proxy cannot name sensitive labels in what it permits (E_CAPACITY)."""
     outcome = granting.CONTRACTS[type(operation)](operation, call, state)
     terms = operation if isinstance(operation, ConsentGrant) else operation.terms
+    _require_not_frozen(call, state)
     if permits_labels(terms) and is_limited_key(terms.pid, call.author, call.time_ms, state):
         raise Refused(Code.E_CAPACITY)
     for restriction in operation.sets_aside if isinstance(operation, PermissionGrant) else ():
@@ -96,7 +97,15 @@ def restore_default(operation: DefaultRestore, call: Call, state: StateView) -> 
     pid = state.get(state_keys.consent_pid(operation.consent_id))
     if pid is not None:
         _require_say(pid, operation.consent_id, call, state)
-    return granting.restore_default(operation, call, state)
+    outcome = granting.restore_default(operation, call, state)
+    _require_not_frozen(call, state)
+    return outcome
+
+
+def _require_not_frozen(call: Call, state: StateView) -> None:
+    """Refuse a proxy whose own key is frozen as stolen (E_FROZEN). Like a frozen patient, it can still revoke."""
+    if proxies.is_frozen_key(call.author, call.time_ms, state):
+        raise Refused(Code.E_FROZEN)
 
 
 def _require_say(pid: bytes, consent_id: bytes, call: Call, state: StateView) -> None:
@@ -110,6 +119,7 @@ def _require_say(pid: bytes, consent_id: bytes, call: Call, state: StateView) ->
 def request_erasure(operation: EraseRequest, call: Call, state: StateView) -> Outcome:
     """Execute `EraseRequest`. The chain cannot see whether it is about sensitive records, so no limited proxy may."""
     outcome = claims.request_erasure(operation, call, state)
+    _require_not_frozen(call, state)
     if is_limited_key(operation.pid, call.author, call.time_ms, state):
         raise Refused(Code.E_CAPACITY)
     return outcome

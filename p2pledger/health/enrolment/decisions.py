@@ -210,7 +210,7 @@ def _evaluate_with_restrictions(
         return _by_consents(request, author, time_ms, state, cosigners)
     if personal.basis != "proxy":
         return personal
-    if claims.is_frozen_owner(request.pid, author, time_ms, state):
+    if proxies.is_frozen_key(author, time_ms, state):
         return Decision(Code.E_FROZEN, "none")
     if request.labels and proxy_limits.is_limited_key(request.pid, author, time_ms, state):
         # A proxy who is also a staff member keeps what the patient's own permissions allow them.

@@ -21,6 +21,7 @@ from p2pledger.health.consent.proxy_rules import (
 from p2pledger.health.consent.restrictions import ChartPart, DefaultRestore, PermissionGrant, Restrict
 from p2pledger.health.deployed.changes import Retire
 from p2pledger.health.enrolment.status import status_of
+from p2pledger.health.identity.guardian_state import Freeze, GuardianSet, freeze_bytes, guardian_commit, sorted_commits
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
 from p2pledger.network.api import GetConsents
@@ -31,6 +32,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN
+from tests.unit.health.guarded import AUNT, BROTHER, approvals, salt
 from tests.unit.health.policy_world import ALWAYS, NEVER, ONCE, Governed, requiring
 from tests.unit.health.test_restrictions import upgraded
 from tests.unit.health.world import BERG, DAY_MS, DOCTOR, FOREVER_MS, NURSE, SEE, TAL, WALD, account, opening
@@ -92,6 +94,21 @@ def test_a_limited_proxy_reads_only_normal_records(family):
         family.reads() == family.reads(FATHER, labels=PSY) == family.code(ANN_KEY, purpose="PATRQT", labels=PSY) == OK
     )
     assert not queries.may_see_patient(account("mother"), ANN, family.state), "the access log shows labels"
+
+
+def test_a_frozen_key_cannot_read_permit_or_erase_as_a_proxy(family):
+    mother, guardians, until_ms = id16("mother"), (AUNT, BROTHER), family.now_ms + HOUR_MS
+    commits = sorted_commits([guardian_commit(mother, salt(name), account(name)) for name in guardians])
+    assert family.submit(MOTHER, GuardianSet(mother, 2, commits, 7 * DAY_MS, None, 0), family.for_her("earlier")) == OK
+    allowed = family.read(MOTHER, purpose="FAMRQT")
+    freeze = Freeze(mother, until_ms, approvals(guardians, freeze_bytes(family.chain, mother, until_ms)))
+    assert family.submit(BERG, freeze) == OK
+    erasure = EraseRequest(id16("erasure"), ANN, "proxy", hash32("records"), 1)
+    codes = [family.reads(), family.submit(MOTHER, family.for_her("later")), family.submit(MOTHER, erasure)]
+    assert [*codes, family.release(allowed)] == [Code.E_FROZEN] * 4
+    assert family.reads(FATHER) == family.submit(MOTHER, ConsentRevoke(id16("earlier"), "withdrawn")) == OK
+    family.now_ms = until_ms
+    assert family.reads() == family.submit(MOTHER, family.for_her("later")) == OK
 
 
 def test_only_whoever_appointed_a_proxy_decides_about_sensitive_records(family):
