@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import trio
@@ -103,7 +103,8 @@ class WriteRoutes:
         """Store a file by itself. Nobody can read it until its uploader attaches it to a record."""
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
         if "create" not in self.reads.interface.types["Binary"].interactions:
-            raise RequestError(NEEDS_DOCUMENT if "transaction" in self.reads.interface.bundles else NO_METHOD)
+            has_other_way = "transaction" in self.reads.interface.bundles
+            raise RequestError(replace(NO_METHOD, text=NEEDS_DOCUMENT.text) if has_other_way else NO_METHOD)
         query = await self.authenticate(request, "Binary", "c")
         if not query.caller.is_patient:  # Refuse somebody who is not on the staff list before a large body is received.
             await self.reads.directory.member(query.caller)

@@ -15,7 +15,6 @@ from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.sources import lists
-from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
@@ -163,7 +162,7 @@ async def test_a_write_whose_result_is_unknown_is_recorded_as_such(
         raise RequestError(NO_UPSTREAM)
 
     place.patient("ann")
-    monkeypatch.setattr(OverlayWriter, "_send", broken)
+    monkeypatch.setattr("p2pledger.gateway.writes.overlay.send_record", broken)
     assert (await send(place, "POST", "Observation", observation("new", **ANN))).status_code == 502
     (event,) = await events(place)
     assert (event["action"], event["outcome"], "meta" in event) == ("C", "8", False)

@@ -60,8 +60,9 @@ async def test_a_replaced_document_is_superseded_and_a_file_needs_its_document(t
         assert ids(current) == [new.removeprefix("DocumentReference/")]
         alone = provide(cda())["entry"][2]
         bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [alone]}
-        for answer in (await send(place, bundle), await place.ask("POST", "Binary", alone["resource"])):
-            assert answer.status_code == 422 and "with the DocumentReference" in answer.text
+        answers = [await send(place, bundle), await place.ask("POST", "Binary", alone["resource"])]
+        assert [one.status_code for one in answers] == [422, 405]
+        assert all("with the DocumentReference" in one.text for one in answers)
 
 
 @pytest.mark.extended("privacy")
