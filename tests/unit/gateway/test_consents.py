@@ -158,6 +158,6 @@ async def test_what_the_interface_lists_can_be_written_and_nothing_else(place: P
     assert listed.keys().isdisjoint({"AuditEvent", "Group"})
     for name, found in listed.items():
         sent = [await asked(place, *one, {}) for one in (("POST", name), ("PUT", f"{name}/x"))]
-        assert [one.status_code for one in sent] == [400, 400 if "update" in found else 405], name
+        assert [one.status_code for one in sent] == [400 if one in found else 405 for one in ("create", "update")], name
     for method, path in [("POST", "Group"), ("PUT", "AuditEvent/x"), ("DELETE", "Observation/x")]:
         assert (await asked(place, method, path, {})).status_code == 405
