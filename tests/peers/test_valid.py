@@ -53,7 +53,8 @@ async def of_records(place: Place, patient: str) -> Found:
         "history": body(await place.get(f"Observation/{one}/_history")),
         "everything": body(await place.get(f"Patient/{patient}/$everything?_type=Patient,Condition")),
         "not-found": body(await place.get("Observation/nothing"), 404),
-        "refused": body(await place.get("Observation"), 400),
+        "list": body(await place.get("Encounter?_count=2")),
+        "refused": body(await place.get("Observation?_filter=status eq final"), 400),
     }
 
 
