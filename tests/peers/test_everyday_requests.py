@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from p2pledger.gateway.operations.joins import CONTAINED_SKIPPED
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.wallet.consents import Scope
 from tests.peers import ward
@@ -174,6 +175,9 @@ async def test_a_read_finds_what_hapi_finds(hapi: Server, gateway: Server, group
 
 async def test_further_reads_find_what_hapi_finds(hapi: Server, gateway: Server) -> None:
     answers = {path: (await gateway.get(path), await hapi.get(path)) for path in FURTHER_READS}
+    in_the_ward, _ = answers["Observation?encounter.location=Location/north"]
+    # The warning comes if other tests have filled the server with observations.
+    in_the_ward[:] = [one for one in in_the_ward if CONTAINED_SKIPPED not in str(one)]
     different = [f"{path}: {x!s:.300}, not {y!s:.300}" for path, (x, y) in answers.items() if x != y or not y]
     assert not different, "\n".join(different)
 

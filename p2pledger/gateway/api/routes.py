@@ -185,9 +185,9 @@ class FhirApi:
         form = await _form(request)
         pages.query.trail.request += f"\n\n{urlencode(form)}" if form else ""
         given = [*request.query_params.multi_items(), *form]
-        return page_reply(
-            self.reads.urls, await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
-        )
+        handling = preference(request, "handling")
+        page = await pages.search(kind, given, is_strict=handling != "lenient", must_be_whole=handling == "strict")
+        return page_reply(self.reads.urls, page)
 
     async def everything(self, request: Request) -> HttpReply:
         """Return a patient's whole chart, as far as the reader may see it."""

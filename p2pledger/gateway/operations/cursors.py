@@ -45,8 +45,8 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     """Whether the first page has told the total."""
     is_list: bool = False
     """Whether the request names no single patient."""
-    is_strict: bool = True
-    """False if the client has asked for lenient handling."""
+    must_be_whole: bool = False
+    """Whether the client has asked for strict handling, and so prefers a refusal to a warning."""
 
     @property
     def self_parameters(self) -> tuple[tuple[str, str], ...]:

@@ -38,7 +38,7 @@ _TOO_MANY_TO_EXAMINE = Fault(
     400,
     "too-costly",
     "Too many records match the other parameters to check whether they contain a resource that satisfies this chain. "
-    "Add a patient, a date or a status, or send Prefer: handling=lenient to leave contained resources out.",
+    "Add a patient, a date or a status, or drop Prefer: handling=strict to leave contained resources out.",
 )
 CONTAINED_SKIPPED = (
     "Results may be missing: there are too many records to apply the chain to their contained resources."
@@ -52,8 +52,8 @@ class JoinedSearch:
     related: RelatedRecords
     patient: str | None
     """The patient whom the search names, if any."""
-    is_strict: bool = True
-    """Whether a search that cannot be exact is refused, and not answered with a warning."""
+    must_be_whole: bool = False
+    """Whether a chain that cannot look into all contained resources is refused, and not answered with a warning."""
     _warnings: list[str] = field(default_factory=list)
     _too_long: set[Criteria] = field(default_factory=set)
     """The criteria whose filters alone have found too many records to examine."""
@@ -189,7 +189,7 @@ class JoinedSearch:
             if failure.fault.issue != "too-costly":
                 raise
         self._too_long.add(criteria)
-        if self.is_strict:
+        if self.must_be_whole:
             raise RequestError(_TOO_MANY_TO_EXAMINE)
         self._warnings.append(CONTAINED_SKIPPED)
         return ()

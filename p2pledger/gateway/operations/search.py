@@ -95,10 +95,12 @@ class SearchPages:
     orders: PageOrders
     query: RecordQuery
 
-    async def search(self, resource_type: str, given: Parameters, *, is_strict: bool) -> ReleasedPage:
+    async def search(
+        self, resource_type: str, given: Parameters, *, is_strict: bool, must_be_whole: bool = False
+    ) -> ReleasedPage:
         """Return the first page of a search."""
         first, has_ignored = await self._start(resource_type, given, is_strict=is_strict)
-        return replace_field(await self._page(first), has_ignored=has_ignored)
+        return replace_field(await self._page(replace(first, must_be_whole=must_be_whole)), has_ignored=has_ignored)
 
     async def last_n(self, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's latest observations of each code, among those the reader may see."""
@@ -122,7 +124,7 @@ class SearchPages:
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
-        first = replace(first, is_list=search.is_list, is_strict=is_strict)
+        first = replace(first, is_list=search.is_list)
         return first, bool(search.ignored)
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
@@ -283,7 +285,7 @@ class SearchPages:
         )
         criteria = Criteria(kind, filters, joins_in(self.interface, kind, cursor.joins))
         keys = sort_keys_in(self.interface, kind, cursor.joins)
-        return await JoinedSearch(related, cursor.patient, cursor.is_strict).page(criteria, sort, keys, part)
+        return await JoinedSearch(related, cursor.patient, cursor.must_be_whole).page(criteria, sort, keys, part)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
         page = await self.records.history(self.query, *cursor.path[:2])

@@ -199,15 +199,14 @@ async def test_a_chain_looks_into_the_resources_that_a_visible_record_contains(p
 
 
 @pytest.mark.extended("privacy")
-async def test_a_chain_over_too_many_records_to_examine_is_refused_unless_the_client_is_lenient(place):
+async def test_a_chain_over_too_many_records_to_examine_warns_or_is_refused_if_the_client_is_strict(place):
     fill(place)
     put(place, *(report(name, "Adler", subject=ref("Patient/ann")) for name in "abcd"))
     object.__setattr__(place.running.fhir.reads.records.upstream, "records_max", 4)
     path = "DiagnosticReport?performer.family=Weber"
-    answer = await place.get(path)
+    answer = await place.get(path, Prefer="handling=strict")
     assert (answer.status_code, "contain" in answer.text) == (400, True)
-    answer = await place.get(f"{path}&_summary=count", Prefer="handling=lenient")
-    assert joins.CONTAINED_SKIPPED in warnings(answer)
+    assert joins.CONTAINED_SKIPPED in warnings(await place.get(f"{path}&_summary=count"))
 
 
 @pytest.mark.extended("privacy")
