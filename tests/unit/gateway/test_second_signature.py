@@ -9,8 +9,9 @@ from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.execution.governance import CastVote
 from p2pledger.gateway.api import members
 from p2pledger.gateway.disclosure.journal.sender import send_once
-from p2pledger.gateway.federation import exchange, wire
+from p2pledger.gateway.federation import exchange
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
+from p2pledger.http import federation_wire as wire
 from p2pledger.http.portal_wire import CosignedPortalRead, PortalColleague, SignedPortalRead
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
