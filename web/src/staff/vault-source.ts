@@ -114,7 +114,9 @@ export class VaultSource implements Source {
   }
 
   async binary(id: string): Promise<SourceRecord | null> {
-    const { windows, accesses } = await this.request(this.reader, [[['other', 'document', 'report'], ['Binary'], 0, 1, id, true]])
+    const { windows, accesses } = await this.request(this.reader, [
+      [['other', 'document', 'report'], ['Binary'], 0, 1, id, true],
+    ])
     return windows[0]!.hasMore ? null : ((await this.open(accesses, windows[0]!.refs))[0] ?? null)
   }
 
