@@ -219,7 +219,7 @@ class Explainer:
         say, held, recovery = self.language.say, found.guardianship, found.recovery
         if recovery is not None and recovery.progress == "pending":
             advice = say("wallet.noVeto" if recovery.is_beyond_veto else "wallet.veto")
-            yield f"{say('trust.moving', when=moment(recovery.due_ms))} {advice}"
+            yield f"{say('device.moving', when=moment(recovery.due_ms))} {advice}"
         if held.proposed is not None and self.now_ms < held.proposed.from_ms:
             yield f"{say('trust.changes', when=moment(held.proposed.from_ms))} {say('wallet.freeze')}"
         if held.frozen_at(self.now_ms):

@@ -55,9 +55,9 @@ def _by_head() -> dict[tuple[int, object], list[type[Record]]]:
 def read_any(data: bytes) -> list[Record]:
     """The values of all kinds that these bytes are; raises the InvalidInput of the kind that came farthest."""
     is_short = data[:1] < b"\xa0"
-    length, tag = (data[0] - 0x90, data[1:3]) if data and is_short else (int.from_bytes(data[1:3]), data[3:5])
-    tag = tag.removeprefix(b"\xcc")  # msgpack writes the numbers from 128 to 255 after this byte.
-    numbered = _by_head().get((length, tag[0] if tag else None), [])
+    length, tag = (data[0] - 0x90, data[1:4]) if data and is_short else (int.from_bytes(data[1:3]), data[3:6])
+    tag = {b"\xcc": tag[1:2], b"\xcd": tag[1:3]}.get(tag[:1], tag[:1])  # msgpack's prefixes for one and two bytes.
+    numbered = _by_head().get((length, int.from_bytes(tag) if tag else None), [])
     found, refusals = [], [InvalidInput("no record")]
     for kind in (*numbered, *_by_head().get((length, None), [])):
         try:

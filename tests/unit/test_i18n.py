@@ -37,6 +37,16 @@ def test_a_language_has_the_sentences_and_placeholders_of_english(language: str)
         assert not {"{", "}"} & set(PLACEHOLDER.sub("", text)), path
 
 
+def test_every_sentence_that_the_python_code_names_exists() -> None:
+    """The portal's type check does this for TypeScript. A sentence with plurals is a group of them."""
+    known = {name for path in sentences("en") for name in (path, path.rpartition(".")[0])}
+    areas = "|".join(area.name for area in AREAS)
+    named = re.compile(rf"""say\(\s*["']((?:{areas})\.[\w.-]+)["']""")
+    sources = (file.read_text(encoding="utf-8") for file in Path(i18n.__file__).parents[1].rglob("*.py"))
+    used = {name for source in sources for name in named.findall(source)}
+    assert len(used) > 20 and used - known == set()
+
+
 def test_each_language_has_its_own_plurals() -> None:
     counted = {code: [Language(code).say("common.count", count=count) for count in range(3)] for code in ("de", "fr")}
     assert counted == {
