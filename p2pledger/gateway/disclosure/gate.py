@@ -88,7 +88,7 @@ class Released:
     """The number of results on all pages, or None if the reader must not be told."""
     warnings: tuple[str, ...]
     is_journalled: bool
-    """Whether the chain has yet to decide one of the accesses."""
+    """Whether the chain has yet to decide one of the accesses on which the answer rests."""
     may_lack_sensitive: bool
     """Whether the reader's permission may leave out sensitive records. It does not say whether there are any."""
     document: bytes
@@ -190,7 +190,9 @@ async def release(
     for lease in {lease for grant in trail.grants for lease in grant.leases}:
         if lease.trust_s and not await lease.confirm() and lease.is_denied:
             raise RequestError(DENIED)
-    is_journalled = any(grant.basis is Basis.JOURNAL for grant in trail.grants)
+    # An answer that tells nothing must not depend on a grant that was only needed for a record which is then withheld.
+    telling = trail.grants if document or (page.total and not records) else [x for one in records for x in one.grants]
+    is_journalled = any(grant.basis is Basis.JOURNAL for grant in telling)
     is_limited = page.spans_charts or any(grant.may_leave_out_sensitive for grant in trail.grants)
     may_lack = is_limited and not query.caller.is_patient and query.named_purpose != "BTG"
     await trail.shown(entry, records)

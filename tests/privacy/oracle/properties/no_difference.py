@@ -96,7 +96,9 @@ def _is_comparable(exchange: Exchange) -> bool:
 def _remembers(judge: Judge, exchange: Exchange, absent: Collection[str]) -> bool:
     """Return whether this reads an absent record of the other member that the same person was shown earlier."""
     query, subject = exchange.query, exchange.ask.caller.subject
-    if exchange.state.settings.mode != "at" or not isinstance(query, queries.Read) or query.name not in absent:
+    if not isinstance(query, queries.Read) or query.name not in absent:
+        return False
+    if not any(one.name == query.name and one.site != OURS for one in exchange.state.records):
         return False
     shown = (x for one in judge.transcript.before(exchange) if one.ask.caller.subject == subject for x in one.shown)
     return any(query.name in (one.name, *one.targets()) for one in shown)
