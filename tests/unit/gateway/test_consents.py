@@ -156,6 +156,7 @@ async def test_what_the_interface_lists_can_be_written_and_nothing_else(place: P
     listed = {name: found for name, found in interactions.items() if found}
     assert {"Consent", "Observation", "Patient"} <= listed.keys()
     assert listed.keys().isdisjoint({"AuditEvent", "Group"})
+    assert listed.pop("Binary") == {"create"}  # Any body is a valid file.
     for name, found in listed.items():
         sent = [await asked(place, *one, {}) for one in (("POST", name), ("PUT", f"{name}/x"))]
         assert [one.status_code for one in sent] == [400 if one in found else 405 for one in ("create", "update")], name
