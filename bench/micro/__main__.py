@@ -3,7 +3,21 @@
 import sys
 from collections.abc import Callable, Sequence
 
-from bench.micro import blocks, disk, epochs, headers, intake, medicines, policies, port, release, shares, tree, vitals
+from bench.micro import (
+    blocks,
+    charts,
+    disk,
+    epochs,
+    headers,
+    intake,
+    medicines,
+    policies,
+    port,
+    release,
+    shares,
+    tree,
+    vitals,
+)
 
 BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "port": port.main,
@@ -15,6 +29,7 @@ BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "tree": tree.main,
     "epochs": epochs.main,
     "intake": intake.main,
+    "charts": charts.main,
     "vitals": vitals.main,
     "medicines": medicines.main,
 }

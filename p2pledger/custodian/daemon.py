@@ -30,6 +30,7 @@ from p2pledger.client.fresh import fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.erasure_recheck import ErasureRepeater
 from p2pledger.custodian.home_state import home_state
+from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
 from p2pledger.custodian.service.access_scopes import AccessScopes
@@ -53,9 +54,10 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.integrity import alert
 from p2pledger.records.own_records import OwnRecords
-from p2pledger.records.vault import Vault
+from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.records.vault_service import RecordService
 from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.home_lock import exclusive_lock, holder_of
@@ -80,6 +82,8 @@ MEMBERS_EVERY_S = 60.0
 """How often to refresh the member list. Members can join, leave or replace their nodes at any time."""
 RECHECK_S_MAX = 30.0
 """How long the service reports that it is not ready while it repeats erasures. No reader gets an erased record."""
+INDEXING_PATIENCE_S = 5.0
+"""How long a service lets a request wait while the vault is being indexed."""
 FETCHES_MAX = 4
 """How many readers' records are loaded concurrently. Other readers wait."""
 
@@ -92,6 +96,15 @@ def own_store(home: Home) -> ObjectStore:
     if vault.store:
         return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region)
     return DirectoryStore(home.layout.vault)
+
+
+def own_vault(home: Home, custodian: Custodian, progress: Progress = silent, patience_s: float = math.inf) -> Vault:
+    """Open the organisation's vault, with its index in the custodian's database. Raises ConfigError.
+
+    `progress` and `patience_s` apply to a lookup that finds many batches to index; see `IndexSettings`.
+    """
+    index = IndexSettings(Tables(home.layout.office_tables, custodian), progress, patience_s)
+    return Vault(own_store(home), custodian.box, home.layout.charts, home.layout.withheld, index=index)
 
 
 def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
@@ -220,6 +233,7 @@ class VaultProcess:
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
         self._erasures = ErasureRepeater(node, vault, replicas)
+        self._index = IndexKeeper(vault.index)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
         self._told: set[tuple[bytes, int]] = set()
@@ -282,6 +296,7 @@ class VaultProcess:
                     raise ConfigError(
                         f"vault.listen = {str(listen)!r} cannot be listened on: {error.strerror or error}"
                     ) from error
+                nursery.start_soon(self._index.run)
                 nursery.start_soon(self._erasures.run)
                 nursery.start_soon(self._restores.run)
                 nursery.start_soon(self._raise_alarms)
@@ -310,12 +325,13 @@ class VaultProcess:
                     await trio.sleep(POST_EVERY_S)
 
     def _readiness(self, ready_s: float) -> dict[str, bool]:
-        """Return the checks for `/readyz`. The comparisons with the chain delay readiness until `ready_s` at most."""
+        """Return the checks for `/readyz`. The comparisons at the start delay readiness until `ready_s` at most."""
         is_late = trio.current_time() > ready_s
         return {
             "listening": True,
             "room": self._has_room(),
             "erasures": self._erasures.has_tried or is_late,
+            "charts": self._index.has_tried or is_late,
             "patients": self._restores.has_tried or is_late,
         }
 

@@ -13,7 +13,8 @@ from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_commitment
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
-from p2pledger.records.batch_index import BatchIndex
+from p2pledger.records.batch_index import BatchIndex, IndexSettings
+from p2pledger.records.charts_file import ChartsFile
 from p2pledger.records.manifest import (
     Manifest,
     ManifestEntry,
@@ -36,18 +37,26 @@ class Vault:
     """The encrypted records in one store, with the box key that decrypts them."""
 
     def __init__(
-        self, place: Path | ObjectStore, reader: BoxKey, notes: Path | None = None, withheld: Path | None = None
+        self,
+        place: Path | ObjectStore,
+        reader: BoxKey,
+        notes: Path | None = None,
+        withheld: Path | None = None,
+        *,
+        index: IndexSettings | None = None,
     ) -> None:
         """Open a vault in a directory or another store. Raises ConfigError if the directory is not private.
 
-        `notes` is the file of the `BatchIndex`. With it, `chart` follows the store's arrival log instead of listing all
-        batches. `withheld` is a file that lists the records, as BATCH/INDEX, that must not be given to any reader.
+        `index` names the tables in which `chart` finds a patient's batches; `custodian.daemon.own_vault` uses the
+        home's. `notes` is where earlier releases keep their file `charts`, which is only read. With `notes` alone, the
+        index is built in memory, and with neither, each lookup lists the store. `withheld` is a file that lists the
+        records, as BATCH/INDEX, that must not be given to any reader.
         """
         self.store: ObjectStore = DirectoryStore(place) if isinstance(place, Path) else place
         self._reader = reader
-        self._notes = notes
+        self._notes, self._settings = notes, index or (None if notes is None else IndexSettings())
         self.withheld_file = withheld
-        self._index = BatchIndex(self.store, notes, follows_log=notes is not None)
+        self.index = BatchIndex(self.store, self._pid_of, ChartsFile(notes), self._settings)
 
     def __repr__(self) -> str:
         return f"Vault({self.store})"
@@ -75,6 +84,8 @@ class Vault:
         if self.has_batch(batch_id):
             raise Rejected(Code.E_DUP, f"batch {batch_id.hex()} is in the vault already")
         self.store.put_all(objects, lambda done: progress(done, len(objects)))
+        with suppress(InvalidInput):  # It is not encrypted to us, so it is in none of our charts.
+            self.index.add({batch_id: open_manifest(manifest, batch_id, self._reader).pid})
         self.store.put(batch_id, manifest)
 
     def drop_batch(self, batch_id: bytes) -> None:
@@ -83,9 +94,7 @@ class Vault:
 
     def listed(self) -> "Vault":
         """Return a vault on the same store that looks up many patients quickly, even without `notes`."""
-        found = Vault(self.store, self._reader, self._notes, self.withheld_file)
-        found._index = BatchIndex(self.store, self._notes, follows_log=True)
-        return found
+        return Vault(self.store, self._reader, self._notes, self.withheld_file, index=self._settings or IndexSettings())
 
     def has_batch(self, batch_id: bytes) -> bool:
         """Return whether the batch is completely stored."""
@@ -104,25 +113,24 @@ class Vault:
             raise Rejected(Code.E_COMMIT_MISMATCH, f"manifest of batch {batch_id.hex()}: {error}") from error
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
-        """Yield the manifests of one patient, except those in `known`. Raises like `manifest`."""
-        newest: dict[bytes, Manifest] = {}  # Usually only one batch is new to the index. Do not fetch it twice.
+        """Yield the manifests of one patient, except those in `known`.
 
-        def pid_of(batch_id: bytes) -> bytes:
-            newest.clear()
-            newest[batch_id] = self.manifest(batch_id)
-            return newest[batch_id].pid
-
-        for batch_id in self._index.batches_of(pid, pid_of):
+        Raises like `manifest`, StoreError if the index is out of reach, or Unavailable while a service builds it.
+        """
+        for batch_id in self.index.batches_of(pid):
             if batch_id in known:
                 continue
             try:
-                manifest = newest.get(batch_id) or self.manifest(batch_id)
+                manifest = self.manifest(batch_id)
             except Rejected as error:
-                if error.code is Code.E_NOT_FOUND:  # It was dropped, or an older backup was restored.
+                if error.code is Code.E_NOT_FOUND:  # It is not stored yet, was dropped, or was lost in a restore.
                     continue
                 raise
             if manifest.pid == pid:
                 yield manifest
+
+    def _pid_of(self, batch_id: bytes) -> bytes:
+        return self.manifest(batch_id).pid
 
     def withheld(self) -> frozenset[str]:
         """Return the records that are withheld because they are more sensitive than their labels say. Raises

@@ -6,7 +6,7 @@ in it.
 
 If the service has no conditional writes (rclone's server, for example), two processes of one organisation can write the
 same manifest at once. Both versions then describe the same batch. One process can also overwrite the other's entry in
-the arrival log, and a chart may then lack that batch until all manifests are listed again.
+the arrival log. That is why `Vault.put_batch` also enters its batch into the index itself.
 """
 
 import re
@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.vault.arrivals import Follower, NumberedLog
+from p2pledger.vault.arrivals import NumberedLog
 from p2pledger.vault.objects import (
     BATCH_NAME_BYTES,
     CONTENT_NAME_BYTES,
@@ -52,7 +52,7 @@ class BucketStore:
         self._bucket = bucket
         self._prefix = f"{prefix.strip('/')}/" if prefix.strip("/") else ""
         self._title = title
-        self._arrivals = NumberedLog(self._read_arrival, self._create_arrival)
+        self.arrivals = NumberedLog(self._read_arrival, self._create_arrival)
 
     @staticmethod
     def at(url: str, endpoint: str, region: str) -> "BucketStore":
@@ -127,10 +127,6 @@ class BucketStore:
     def batches(self) -> Iterator[bytes]:
         return self._names_under("manifests", BATCH_NAME_BYTES)
 
-    def follow(self) -> Follower:
-        """Return a follower of the arrival log."""
-        return NumberedLog(self._read_arrival, self._create_arrival).arrived
-
     def _read_arrival(self, number: int) -> bytes | None:
         with self._as_store_error():
             try:
@@ -164,7 +160,7 @@ class BucketStore:
         from obstore.exceptions import AlreadyExistsError
 
         path = self._path(name)
-        with nullcontext() if is_content(name) else self._arrivals.noting(name), self._as_store_error():
+        with nullcontext() if is_content(name) else self.arrivals.noting(name), self._as_store_error():
             try:
                 self._bucket.put(path, data, mode=mode, chunk_size=_PART_BYTES, max_concurrency=1)
             except AlreadyExistsError as error:

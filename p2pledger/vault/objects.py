@@ -20,7 +20,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
 from p2pledger.storage.batch_sync import together
 from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
-from p2pledger.vault.arrivals import FileLog, Follower
+from p2pledger.vault.arrivals import FileLog
 
 CONTENT_NAME_BYTES = 32
 BATCH_NAME_BYTES = 16
@@ -118,6 +118,7 @@ class DirectoryStore:
         self._root = root
         self._left: dict[Path, frozenset[str]] = {}
         """For each folder that we have written to, the names that had temporary files left over from a crash."""
+        self.arrivals = FileLog(root / "arrivals.1", self._manifests)
         for folder in (root, self._objects, self._manifests):
             make_private_folder(folder)
 
@@ -188,15 +189,8 @@ class DirectoryStore:
     def batches(self) -> Iterator[bytes]:
         return _names_in(self._manifests, BATCH_NAME_BYTES)
 
-    def follow(self) -> Follower:
-        """Return a follower of the arrival log."""
-        return self._arrivals().arrived
-
-    def _arrivals(self) -> FileLog:
-        return FileLog(self._root / "arrivals.1", self._manifests)
-
     def _noting(self, name: bytes) -> AbstractContextManager[None]:
-        return nullcontext() if is_content(name) else self._arrivals().noting(name)
+        return nullcontext() if is_content(name) else self.arrivals.noting(name)
 
     def _write(self, path: Path, data: bytes) -> None:
         self._make_room(path)

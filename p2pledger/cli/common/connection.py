@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from p2pledger.cli.common.output import CommandContext, with_session
+from p2pledger.cli.common.output import INDEXING, CommandContext, progress_lines, with_session
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
@@ -495,12 +495,10 @@ async def _anybody_listens(nodes: "Sequence[Node]") -> bool:
 
 
 def vault_of(connection: Connection, custodian: "OrganisationWallet") -> "Vault":
-    """Open the organisation's vault, in its local folder or S3 bucket."""
-    from p2pledger.custodian.daemon import own_store
-    from p2pledger.records.vault import Vault
+    """Open the organisation's vault, in its local folder or S3 bucket, for a command."""
+    from p2pledger.custodian.daemon import own_vault
 
-    home = connection.home()
-    return Vault(own_store(home), custodian.custodian.box, home.layout.charts, home.layout.withheld)
+    return own_vault(connection.home(), custodian.custodian, progress_lines(INDEXING))
 
 
 def cosigner(connection: Connection, text: str) -> "bytes | NamedMember":

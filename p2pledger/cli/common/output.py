@@ -7,6 +7,7 @@ import functools
 import json
 import os
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from p2pledger.node.home.home import Home, Layout
     from p2pledger.records.vault import Progress
 
+INDEXING = "indexing the vault's batches"
+_PROGRESS_EVERY_S = 5.0
 FORMS = ("table", "json", "jsonl")
 HOME = click.option("--home", "home_flag", metavar="DIR", help="The node's home directory. [env: P2PLEDGER_HOME]")
 ORGANISATION_KEYS = click.option(
@@ -176,6 +179,19 @@ def _coloured(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
     for line in cells:
         table.add_row(*(Text(cell) for cell in line))
     Console().print(table)
+
+
+def progress_lines(title: str) -> "Progress":
+    """Return a callback that reports on stderr every few seconds, for long work that other work may run into."""
+    due_s = 0.0
+
+    def report(done: int, total: int) -> None:
+        nonlocal due_s
+        if time.monotonic() >= due_s:
+            due_s = time.monotonic() + _PROGRESS_EVERY_S
+            say(f"{title}: {done:,} of {total:,}")
+
+    return report
 
 
 @contextmanager

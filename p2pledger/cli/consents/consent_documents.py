@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import progress_bar, say
+from p2pledger.cli.common.output import INDEXING, progress_bar, progress_lines, say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.consents.earlier_consents import imported_from
 from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
@@ -191,13 +191,12 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
     The chain knows them only by these handles. 'consent grant' and 'consent import' read the file with --names. Add the
     actors yourself, as in "actors": {"Practitioner/7": "<did>"}.
     """
-    from p2pledger.custodian.daemon import own_store
+    from p2pledger.custodian.daemon import own_vault
     from p2pledger.health.records.versions import RecordSupersede
     from p2pledger.node.home.home import write_new
     from p2pledger.records.attached_files import attached_files
     from p2pledger.records.consent_names import names_of, with_files, with_upstream
     from p2pledger.records.multi_month import lasting
-    from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Custodian
 
     for reference in upstream:
@@ -205,7 +204,7 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
             raise InvalidInput(f"--upstream {reference!r} is not a FHIR reference; write it like Encounter/123")
     home = connection.home()
     custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
-    vault = Vault(own_store(home), custodian.box, home.layout.charts)
+    vault = own_vault(home, custodian, progress_lines(INDEXING))
     manifests = list(vault.chart(pid))
     tells_reasons = connection.epochs().can(RecordSupersede)
     with progress_bar("reading") as report:

@@ -9,7 +9,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, own_node, with_connection
 from p2pledger.cli.common.groups import CommandGroup
-from p2pledger.cli.common.output import say
+from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.backup import backup
 from p2pledger.client.plurals import counted
@@ -59,7 +59,7 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     """
     import trio
 
-    from p2pledger.custodian.daemon import serve_vault
+    from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
     from p2pledger.custodian.node_client import OwnNode
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.process import become_daemon
@@ -68,7 +68,8 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     home, wallet = connection.home(), connection.organisation()
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     node = OwnNode(home, lambda: own_node(home), wallet.account)
-    trio.run(serve_vault, home, home_vault(connection, home), node, _instance(home, instance, listen, ops_listen))
+    ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
+    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen))
 
 
 def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":
@@ -149,6 +150,25 @@ def list_(connection: Connection) -> None:
         if name not in known and len(name) == 32
     ]
     connection.session.show_all([{**row, "record": str(row["record"])} for row in rows], ["name", "kind", "record"])
+
+
+@vault.command("index")
+@click.option("--reread", is_flag=True, help="Also read the manifests of the batches that are indexed already.")
+@with_connection
+def index(connection: Connection, reread: bool) -> None:
+    """Complete the index from patients to their record batches, and delete the file 'charts' of earlier releases.
+
+    Run it when the last program of an earlier release has stopped, or after you have copied manifests into the bucket
+    with another tool. Services can keep running. If it is interrupted, the next run continues its work.
+
+    \b
+    Example:
+      p2pledger vault index
+    """
+    ours, progress = home_vault(connection, connection.home()), progress_lines(INDEXING)
+    if reread:
+        ours.index.reread(progress)
+    say(f"{counted(ours.index.retire_charts_file(progress), 'batch is', 'batches are')} indexed")
 
 
 @vault.command("audit")
@@ -280,10 +300,9 @@ async def register_replica_holders(connection: Connection, ledger: "LedgerClient
 
 def home_vault(connection: Connection, home: "Home") -> "Vault":
     """Open the organisation's vault, in its local folder or S3 bucket."""
-    from p2pledger.custodian.daemon import own_store
-    from p2pledger.records.vault import Vault
+    from p2pledger.custodian.daemon import own_vault
 
-    return Vault(own_store(home), connection.organisation().custodian.box, home.layout.charts, home.layout.withheld)
+    return own_vault(home, connection.organisation().custodian, progress_lines(INDEXING))
 
 
 def vault_address(connection: Connection, text: str) -> "VaultAddress":

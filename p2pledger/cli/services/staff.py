@@ -1,13 +1,13 @@
 """`p2pledger portal staff`: serve one organisation's staff consoles, with sign-in through its identity provider."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, own_node, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, own_node, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.node.doctor import CERTIFICATES
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from p2pledger.portal.names import StaffName
     from p2pledger.portal.staff.organisation import Employer
     from p2pledger.portal.staff.routes import ChartNetwork
+    from p2pledger.records.vault import Vault
     from p2pledger.vault.connection import VaultAddress
 
 _PROVIDER_S = 10.0
@@ -155,7 +156,7 @@ def serve(
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
     home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
     custodians, watched = _vaults(connection, vaults), [*certificates, *_watchable(outgoing, party.base, issuer)]
-    employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
+    employer, vault = _employer(connection, node, people), _vault(connection)
     upstream = None if gateway is None else PortalGateway(gateway, outgoing)
     network = _network(connection, employer, member_gateways, outgoing)
     configure_logs("info", "json")
@@ -168,7 +169,7 @@ def serve(
             visitor, further = forwarded_visitor_of if proxied else None, routes.all(officers.all())
             app = portal_app(connection.founding(), nodes, names, None, visitor, further=further, sender=home.card.name)
             nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            nursery.start_soon(routes.charts.prepare)
+            nursery.start_soon(_keep_indexes, vault, routes.charts.prepare)
             await nursery.start(serve_portal, app, listen)
             say(f"staff: {party.base}/?staff")
             nursery.start_soon(officers.follower.follow)
@@ -176,6 +177,23 @@ def serve(
             await routes.devices.check_always()
 
     trio.run(main)
+
+
+def _vault(connection: Connection) -> "Vault":
+    from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault
+
+    return own_vault(connection.home(), connection.organisation().custodian, patience_s=INDEXING_PATIENCE_S)
+
+
+async def _keep_indexes(vault: "Vault", index_names: Callable[[], Awaitable[None]]) -> None:
+    """Build the index of names, and keep that of batches up to date until cancelled."""
+    import trio
+
+    from p2pledger.custodian.index_keeper import IndexKeeper
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(index_names)
+        await IndexKeeper(vault.index).run()
 
 
 @staff.command("key")

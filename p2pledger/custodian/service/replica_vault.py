@@ -48,16 +48,17 @@ class CopiedVault(Vault):
         return earlier
 
     def unlock(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
-        """Store each (batch id, key) whose key decrypts our copy of the manifest. Do not call this concurrently."""
+        """Store each (batch id, key) whose key decrypts our copy of the manifest."""
         working, charts = dict[bytes, bytes](), dict[bytes, set[bytes]]()
         for batch_id, key in keys:
             with suppress(Rejected, InvalidInput):  # our copy is older or newer than the custodian's
                 pid = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key).pid
                 charts.setdefault(pid, set()).add(batch_id)
                 working[batch_id] = key
-        rows = {pid: encode(tuple(sorted({*self._batches_of(pid), *new}))) for pid, new in charts.items()}
-        self._tables.put(_CHARTS, rows)
-        self._tables.put(_KEYS, working)  # last: after a crash the keys are asked for again
+        with self._tables.transaction() as rows:  # Another service may be adding to the same charts.
+            known = {pid: _batch_ids(rows.get(_CHARTS, pid)) for pid in charts}
+            rows.put(_CHARTS, {pid: encode(tuple(sorted(new.union(known[pid])))) for pid, new in charts.items()})
+            rows.put(_KEYS, working)
 
     def locked(self, after: bytes) -> tuple[bytes, ...]:
         """Return the next batch ids after `after` whose manifests we cannot decrypt, in ascending order."""
@@ -77,15 +78,12 @@ class CopiedVault(Vault):
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
         """Yield the manifests of one patient that we can decrypt, except those in `known`."""
-        return filter(None, (self._opened(one) for one in self._batches_of(pid) if one not in known))
+        batches = _batch_ids(self._tables.get(_CHARTS, pid))
+        return filter(None, (self._opened(one) for one in batches if one not in known))
 
     def withheld(self) -> frozenset[str]:
         """Return the records that the custodian last told us not to serve to any reader."""
         return frozenset(self.terms().withheld)
-
-    def _batches_of(self, pid: bytes) -> tuple[bytes, ...]:
-        data = self._tables.get(_CHARTS, pid)
-        return () if data is None else decode(tuple[bytes, ...], data, ROW_BYTES_MAX)
 
     def _opened(self, batch_id: bytes) -> Manifest | None:
         key = self._tables.get(_KEYS, batch_id)
@@ -96,3 +94,7 @@ class CopiedVault(Vault):
                 return found
         self.forget(batch_id)
         return None
+
+
+def _batch_ids(row: bytes | None) -> tuple[bytes, ...]:
+    return () if row is None else decode(tuple[bytes, ...], row, ROW_BYTES_MAX)

@@ -34,7 +34,7 @@ class SharedIdentities:
     def __init__(self, tables: Tables, vault: Vault, organisation: bytes, systems: Collection[str]) -> None:
         self._tables, self._vault, self._organisation = tables, vault, organisation
         self._systems = {one.removesuffix("/") for one in systems}
-        self._indexed: set[bytes] = set()
+        self._feed = vault.index.feed()
         self._in_vault = defaultdict[Identifier, set[bytes]](set)
         self._indexing = trio.Lock()
 
@@ -103,18 +103,18 @@ class SharedIdentities:
 
     async def _index_new(self) -> None:
         async with self._indexing:
-            new = await trio.to_thread.run_sync(lambda: list(set(self._vault.batches()) - self._indexed))
+            new = await trio.to_thread.run_sync(self._feed.unread)
             for start in range(0, len(new), _BATCHES_AT_ONCE):
                 await trio.to_thread.run_sync(self._index, new[start : start + _BATCHES_AT_ONCE])
 
     def _index(self, batches: list[bytes]) -> None:
         for batch_id in batches:
-            with suppress(Rejected):  # The batch is damaged, so it is tried again after its repair.
+            with suppress(Rejected):  # The batch is damaged or not stored yet, so it is tried again.
                 manifest = self._vault.manifest(batch_id)
                 for entry in (one for one in manifest.entries if one.resource_type == "Patient"):
                     for identifier in self.shared(_in_use(json.loads(self._vault.open_entry(manifest, entry)))):
                         self._in_vault[identifier].add(manifest.pid)
-                self._indexed.add(batch_id)
+                self._feed.mark_read(batch_id)
 
 
 def _in_use(patient: Mapping[str, Any]) -> list[Identifier]:

@@ -113,7 +113,7 @@ class Layout:
 
     @property
     def charts(self) -> Path:
-        """An index for finding a patient's record batches quickly. It is a cache and may be deleted."""
+        """Where earlier releases cache the owner of each record batch (`records/charts_file.py`)."""
         return self.root / "charts"
 
     @property

@@ -45,17 +45,17 @@ class PatientNames:
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        self._indexed: set[bytes] = set()
+        self._feed = vault.index.feed()
         self._words: dict[bytes, frozenset[str]] = {}
         self._refreshing = trio.Lock()
 
     async def refresh(self) -> bool:
         """Index the batches that are new. Return whether all of them could be read."""
         async with self._refreshing:
-            new = await trio.to_thread.run_sync(lambda: list(set(self._vault.batches()) - self._indexed))
+            new, is_complete = await trio.to_thread.run_sync(self._feed.unread), True
             for start in range(0, len(new), _BATCHES_AT_ONCE):
-                await trio.to_thread.run_sync(self._index, new[start : start + _BATCHES_AT_ONCE])
-            return self._indexed.issuperset(new)
+                is_complete &= await trio.to_thread.run_sync(self._index, new[start : start + _BATCHES_AT_ONCE])
+            return is_complete
 
     async def candidates(self, wanted: frozenset[str]) -> NameCandidates:
         """Return the patients for whom each wanted word starts a name or the date of birth."""
@@ -84,16 +84,20 @@ class PatientNames:
         """Return whether the vault has any record of a patient."""
         return await trio.to_thread.run_sync(lambda: next(self._vault.chart(pid), None) is not None)
 
-    def _index(self, batches: list[bytes]) -> None:
+    def _index(self, batches: list[bytes]) -> bool:
+        """Index these batches, and return whether none of them is damaged."""
+        is_complete = True
         for batch_id in batches:
             try:
                 manifest = self._vault.manifest(batch_id)
                 for entry in filter(_is_searchable, manifest.entries):
                     earlier = self._words.get(manifest.pid, frozenset())
                     self._words[manifest.pid] = earlier | _words_of(self._open(manifest, entry))
-            except Rejected:
-                continue  # The batch is damaged. It stays unindexed, so searches say that they are incomplete.
-            self._indexed.add(batch_id)
+            except Rejected:  # It stays unread, and is tried again. One that was only announced hides nobody.
+                is_complete &= not self._vault.has_batch(batch_id)
+            else:
+                self._feed.mark_read(batch_id)
+        return is_complete
 
     def _open(self, manifest: Manifest, entry: ManifestEntry) -> dict[str, Any]:
         resource = json.loads(self._vault.open_entry(manifest, entry))

@@ -12,9 +12,11 @@ from p2pledger.client import fresh
 from p2pledger.client.links import Node
 from p2pledger.custodian.daemon import VaultProcess, own_store
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.health import state_keys
 from p2pledger.network.api import GetState
 from p2pledger.node.home.home import Home
+from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, owner_of
 from p2pledger.records.vault import Vault
 from tests.unit.cli.town import Town, TownNode, run, said, town_in
 
@@ -144,3 +146,17 @@ def test_a_recheck_with_only_old_proofs_says_to_try_again(hospital, monkeypatch)
         assert "try again" in said(hospital.run("erase", "recheck", expect=75))
         hospital.run("record", "open", f"{hospital.batch}/0", expect=75)
     assert json.loads(hospital.run("erase", "recheck").stdout)["deleted again"] == 1
+
+
+def test_the_index_is_rebuilt_from_a_vault_with_erased_records(hospital):
+    """As after an upgrade. A second run has nothing to do."""
+    layout = hospital.town.homes[0].layout
+    hospital.erase()
+    tables, pid = tables_of(hospital.town.homes[0]), hospital.vault.manifest(bytes.fromhex(hospital.batch)).pid
+    with tables.transaction() as rows:
+        for table, name in ((BY_OWNER, owner_of(pid)), (CHECKPOINT, b"")):
+            rows.delete(table, [name])
+    layout.charts.write_text(f"{hospital.batch}:{'0' * 32}\n")
+    for options in (["--reread"], []):
+        assert "1 batch is indexed" in hospital.run("vault", "index", *options).stderr
+        assert (tables.get(BY_OWNER, owner_of(pid)).hex(), layout.charts.exists()) == (hospital.batch, False)

@@ -293,22 +293,6 @@ def test_a_ward_of_an_earlier_file_is_still_a_part_of_its_stay(tmp_path: Path) -
     assert encounters(visit("room", "ward")) == ["stay"]
 
 
-def test_a_chart_is_found_without_opening_the_batches_of_others(tmp_path: Path, prepared: PreparedBatch) -> None:
-    """From the second time on; a file of notes that is damaged or lost costs time only."""
-    notes, other = tmp_path / "charts", Patient(id16("somebody else"), PATIENT.box)
-    vault = Vault(tmp_path / "vault", CUSTODIAN.box, notes)
-    for one in (prepared, prepare_bundle(bundle("Luigi_Wiegand"), ORIGIN, other)):
-        vault.put_batch(one.operation.batch_id, one.sealed_manifest, one.objects)
-    assert [manifest.pid for manifest in vault.chart(PID)] == [PID]
-    assert PID.hex() not in notes.read_text()
-    vault.store.delete(one.operation.batch_id)
-    vault.store.put(one.operation.batch_id, b"damaged")
-    assert [manifest.pid for manifest in vault.chart(PID)] == [PID]
-    notes.write_text("damaged")
-    with pytest.raises(Rejected):
-        list(Vault(vault.store, CUSTODIAN.box, notes).chart(PID))
-
-
 def test_who_asks_about_many_patients_has_the_vault_listed_once(
     tmp_path: Path, prepared: PreparedBatch, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,86 +1,31 @@
-"""A chart is found without listing the vault, whoever has written its batches."""
+"""A chart is found without listing the vault, and is complete whoever has written its batches."""
 
-import json
-import os
-import shutil
+import random
+import threading
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-from obstore.store import MemoryStore as MemoryBucket
 from structlog.testing import capture_logs
 
-from p2pledger.custodian.ingest.seal import prepare_bundle
-from p2pledger.primitives.errors import StoreError
+from p2pledger.portal.staff.patient_names import PatientNames, search_words
+from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.records import batch_index
+from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, INDEXED, BatchRows, Checkpoint
 from p2pledger.records.vault import Vault
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.objects import DirectoryStore
-from p2pledger.wallet.keyring import Patient
-from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
+from p2pledger.vault import arrivals
+from tests.unit.custodian.test_ingest import CUSTODIAN
+from tests.unit.records.indexing import ANN, BEA, Killed, Storage, chart
 
-ANN, BEA = bytes([1]) * 16, bytes([2]) * 16
-RECORDED_LINE = b"000102030405060708090a0b0c0d0e0f 1798557782000000000 1798557783000000000\n"
-RECORDED_ENTRY = b"000102030405060708090a0b0c0d0e0f 5f0c1d9a7be24c63\n"
-"""Format 1 of the arrival log, in a folder and in a bucket."""
-
-
-class Storage:
-    """A folder or a bucket that several processes open, with a count of how often they list it."""
-
-    def __init__(self, folder: Path, kind: str) -> None:
-        self.folder, self.bucket = folder, MemoryBucket() if kind == "bucket" else None
-        self.listings = self.made = 0
-
-    def open(self, home: str = "home") -> Vault:
-        store = (
-            BucketStore(self.bucket, "v", "bucket") if self.bucket is not None else DirectoryStore(self.folder / "v")
-        )
-        batches = store.batches
-
-        def counted():
-            self.listings += 1
-            return batches()
-
-        store.batches = counted
-        return Vault(store, CUSTODIAN.box, self.folder / f"charts of {home}")
-
-    def batch(self, pid: bytes):
-        self.made += 1
-        entry = {"resource": {"resourceType": "Patient", "id": f"p{self.made}"}}
-        data = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": [entry]}).encode()
-        return prepare_bundle(data, ORIGIN, Patient(pid, PATIENT.box))
-
-    def put(self, vault: Vault, pid: bytes) -> bytes:
-        made = self.batch(pid)
-        vault.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
-        return made.operation.batch_id
-
-    def put_unlogged(self, pid: bytes) -> bytes:
-        """Write a manifest as earlier releases do."""
-        made = self.batch(pid)
-        name = f"v/manifests/{made.operation.batch_id.hex()}"
-        if self.bucket is not None:
-            self.bucket.put(name, made.sealed_manifest)
-        else:
-            before_ns = (self.folder / name).parent.stat().st_mtime_ns
-            (self.folder / name).touch(0o600)
-            (self.folder / name).write_bytes(made.sealed_manifest)
-            os.utime((self.folder / name).parent, ns=(0, before_ns + 1))  # The file system's clock is coarse.
-        return made.operation.batch_id
-
-    def empty(self) -> None:
-        if self.bucket is not None:
-            self.bucket.delete([one["path"] for one in self.bucket.list().collect()])
-        else:
-            shutil.rmtree(self.folder / "v")
-
-
-@pytest.fixture(autouse=True)
-def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    stopped = SimpleNamespace(now_s=0.0, monotonic=lambda: stopped.now_s)
-    monkeypatch.setattr(batch_index, "time", stopped)
-    return stopped
+LISTINGS, MANIFESTS = "store batches", "store get"
+RECORDED_BATCH = bytes(range(16))
+RECORDED_ROWS = {
+    BY_OWNER: {bytes.fromhex("3a8dc13f0b927631f57d70ec72e1dd94"): RECORDED_BATCH},
+    INDEXED: {b"\0\0": RECORDED_BATCH},
+    CHECKPOINT: {
+        b"": bytes.fromhex("0193c40966696c652037332035cf000001a2c265cff09192c4100202020202020202020202020202020207")
+    },
+}
+"""Format 1 of the index."""
 
 
 @pytest.fixture(params=["folder", "bucket"])
@@ -88,73 +33,177 @@ def storage(tmp_path: Path, request: pytest.FixtureRequest) -> Storage:
     return Storage(tmp_path, request.param)
 
 
-def chart(vault: Vault, pid: bytes) -> set[bytes]:
-    return {one.batch_id for one in vault.chart(pid)}
+@pytest.fixture
+def service(storage: Storage) -> Vault:
+    """A service that has indexed a vault with one batch of Bea's."""
+    vault = storage.open()
+    storage.put(vault, BEA)
+    vault.index.compare()
+    storage.counts.clear()
+    return vault
 
 
-def test_two_services_see_each_others_batches_without_listing_again(storage: Storage) -> None:
-    services, batches = (storage.open(), storage.open("another home")), {ANN: set(), BEA: set()}
-    for number, pid in enumerate((ANN, BEA, BEA, ANN, ANN)):
-        batches[pid].add(storage.put(services[number % 2], pid))
-        assert [chart(one, pid) for one in services] == [batches[pid]] * 2
-    services[0].drop_batch(batches[ANN].pop())
-    assert chart(services[1], ANN) == batches[ANN]
-    assert storage.listings == 2
+def kill(*arguments) -> None:
+    raise Killed
 
 
-def test_a_restore_is_noticed(storage: Storage) -> None:
-    """Even one that leaves the log exactly as long as it was."""
-    service, restored = storage.open(), storage.batch(ANN)
-    lost = storage.put(service, ANN)
-    assert chart(service, ANN) == {lost}
-    storage.empty()
-    storage.open("restore").store.replace(restored.operation.batch_id, restored.sealed_manifest)
-    assert chart(service, ANN) == {restored.operation.batch_id}
+def fail(*arguments) -> None:
+    raise StoreError("gone")
 
 
-def test_batches_of_an_earlier_release_are_found(storage: Storage, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a folder at once, even behind a logged batch; in a bucket at the next listing."""
-    if storage.bucket is not None:
-        monkeypatch.setattr(batch_index, "RELIST_MAX_S", 0)
-    service, old = storage.open(), storage.put_unlogged(ANN)
-    assert chart(service, ANN) == {old}
-    later = {storage.put_unlogged(ANN), storage.put(storage.open(), ANN)}
-    assert chart(service, ANN) == {old, *later}
+@pytest.mark.slow
+def test_a_lookup_does_the_same_in_a_vault_of_any_size(storage: Storage, service: Vault) -> None:
+    """Even the first lookup of a process: two rows, the patient's manifest, and two entries of a bucket's log."""
+    chance = random.Random(1)
+    for others in (10, 2_000):
+        batches = {chance.randbytes(16): chance.randbytes(16) for _ in range(others)}
+        service.index.add(batches)
+        for batch_id in batches:
+            storage.write(f"manifests/{batch_id.hex()}", b"never read")
+        service.index.compare()
+        storage.counts.clear()
+        assert len(chart(storage.open(), BEA)) == 1
+        assert storage.counts == {"rows get": 2, MANIFESTS: 1} | ({} if storage.bucket is None else {"bucket get": 3})
 
 
-def test_once_a_writer_has_bypassed_the_log_its_batches_are_found_at_once(tmp_path: Path, clock) -> None:
+def test_services_on_several_machines_see_each_others_batches_at_once(storage: Storage, service: Vault) -> None:
+    services, batches = (service, storage.open()), set()
+    for number in range(5):
+        batches.add(storage.put(services[number % 2], ANN))
+        assert [chart(one, ANN) for one in services] == [batches] * 2
+    service.drop_batch(batches.pop())
+    assert (chart(services[1], ANN), storage.counts[LISTINGS]) == (batches, 0)
+
+
+def test_a_batch_is_found_even_if_the_bucket_has_lost_its_log_entries(tmp_path: Path) -> None:
+    """Without conditional writes, one writer can overwrite the entries of another."""
     storage = Storage(tmp_path, "bucket")
-    service, batches = storage.open(), {storage.put_unlogged(ANN)}
-    with capture_logs() as logged:
+    service, writer = storage.open(), storage.open()
+    storage.put(service, BEA)
+    service.index.compare()
+    writer.store.arrivals.announce = lambda batch_id: None
+    assert {storage.put(writer, ANN)} == chart(service, ANN)
+
+
+def test_a_writer_that_is_killed_between_the_row_and_the_manifest_leaves_no_trace(storage: Storage, service) -> None:
+    writer, made = storage.open(), storage.batch(ANN)
+    writer.store.put = kill
+    with pytest.raises(Killed):
+        writer.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
+    assert chart(service, ANN) == set()
+    storage.open().put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
+    assert (chart(service, ANN), storage.counts[LISTINGS]) == ({made.operation.batch_id}, 0)
+
+
+def test_a_manifest_without_a_row_is_found_without_a_listing(storage: Storage, service: Vault) -> None:
+    batches = {storage.put_logged(ANN), storage.put(Vault(storage.store(), CUSTODIAN.box), ANN)}
+    assert (chart(service, ANN), storage.counts[LISTINGS]) == (batches, 0)
+
+
+def test_a_manifest_whose_writer_was_killed_after_announcing_it_is_found(storage: Storage, service: Vault) -> None:
+    made = storage.batch(ANN)
+    storage.store().arrivals.announce(made.operation.batch_id)
+    service.index.follow()
+    assert chart(service, ANN) == set()
+    storage.write(f"manifests/{made.operation.batch_id.hex()}", made.sealed_manifest)
+    assert chart(storage.open(), ANN) == {made.operation.batch_id}
+
+
+def test_a_manifest_that_never_comes_is_given_up(storage: Storage, service: Vault, monkeypatch) -> None:
+    storage.store().arrivals.announce(RECORDED_BATCH)
+    service.index.follow()
+    monkeypatch.setattr(batch_index, "ANNOUNCED_MS_MAX", 0)
+    service.index.follow()
+    storage.counts.clear()
+    assert (chart(service, ANN), storage.counts[MANIFESTS]) == (set(), 0)
+
+
+def test_a_lookup_waits_for_a_write_in_progress_instead_of_listing(tmp_path: Path, monkeypatch) -> None:
+    storage = Storage(tmp_path, "folder")
+    service, writer = storage.open(), storage.store()
+    storage.put(service, BEA)
+    service.index.compare()
+    writing = writer.arrivals.noting(storage.batch(ANN).operation.batch_id)
+    writing.__enter__()
+    storage.made -= 1
+    batch_id = storage.put_unlogged(ANN)
+    monkeypatch.setattr(arrivals.time, "sleep", lambda pause_s: pause_s and writing.__exit__(None, None, None))
+    assert (chart(service, ANN), storage.counts[LISTINGS]) == ({batch_id}, 1)
+
+
+def test_a_database_that_is_restored_alone_catches_up(storage: Storage, service: Vault) -> None:
+    """Also with a batch that only a listing had found."""
+    backup, batches = storage.database.backup(), {storage.put(service, ANN), storage.put_unlogged(ANN)}
+    service.index.compare()
+    service.index.follow()
+    for older in (backup, {}):
+        storage.database.restore(older)
         assert chart(service, ANN) == batches
-        batches.add(storage.put(storage.open("another home"), ANN))
-        clock.now_s += batch_index.RELIST_MIN_S
-        assert (chart(service, ANN), logged) == (batches, [])
-        clock.now_s += batch_index.RELIST_MIN_S
-        for _ in range(2):
-            batches.add(storage.put_unlogged(ANN))
-            assert chart(service, ANN) == batches
-    assert {one["event"] for one in logged} == {"arrival_log_bypassed"}
-    clock.now_s += batch_index.DISTRUST_S
-    before = storage.listings
-    assert (chart(service, ANN), chart(service, ANN), storage.listings) == (batches, batches, before + 1)
 
 
-def test_a_batch_whose_writer_crashed_after_announcing_it_is_found(tmp_path: Path) -> None:
-    storage = Storage(tmp_path, "bucket")
-    service, made = storage.open(), storage.batch(ANN)
-    name = made.operation.batch_id.hex()
-    assert chart(service, ANN) == set()
-    storage.bucket.put("v/arrivals/1/1", f"{name} {'0' * 16}\n".encode())
-    assert chart(service, ANN) == set()
-    storage.bucket.put(f"v/manifests/{name}", made.sealed_manifest)
-    assert (chart(service, ANN), storage.listings) == ({made.operation.batch_id}, 1)
+def test_a_checkpoint_is_not_saved_into_a_database_that_was_restored_meanwhile(storage: Storage, service) -> None:
+    backup, first = storage.database.backup(), storage.put(service, ANN)
+    service.index.follow()
+    second, get = storage.put_logged(ANN), service.store.get
+    service.store.get = lambda name: (storage.database.restore(backup), get(name))[1]
+    service.index.follow()
+    assert chart(storage.open(), ANN) == {first, second}
+
+
+def test_a_vault_that_is_restored_alone_shows_what_it_has(storage: Storage, service: Vault) -> None:
+    """Even if its log grows as long as it was. What a repair brings back is shown again."""
+    backup, lost = storage.backup(), storage.put(service, ANN)
+    sealed = service.sealed_manifest(lost)
+    service.index.follow()
+    storage.restore(backup)
+    newer = storage.put_logged(ANN)
+    assert chart(service, ANN) == {newer}
+    storage.store().replace(lost, sealed)
+    assert chart(service, ANN) == {lost, newer}
+
+
+def test_a_database_that_moves_to_a_copy_of_the_vault_is_compared_with_it(storage: Storage) -> None:
+    """As in a handover. The old log had no entry of any batch."""
+    first = storage.put_unlogged(ANN)
+    assert chart(storage.open(), ANN) == {first}
+    second = storage.put_unlogged(ANN)
+    storage.restore({name: data for name, data in storage.backup().items() if name.startswith("manifests")})
+    assert chart(storage.open(), ANN) == {first, second}
+
+
+def test_without_its_database_a_vault_neither_answers_nor_stores(storage: Storage, service: Vault) -> None:
+    storage.database.can_read = False
+    for work in (lambda: chart(service, BEA), lambda: chart(service, ANN), lambda: storage.put(service, ANN)):
+        with pytest.raises(StoreError):
+            work()
+    storage.database.can_read = True
+    assert (len(chart(service, BEA)), chart(service, ANN)) == (1, set())
+
+
+def test_a_database_that_cannot_be_written_answers_while_it_is_complete(storage: Storage, service: Vault) -> None:
+    batches = {storage.put(service, ANN) for _ in range(batch_index.LAG_MAX)}
+    storage.database.can_write = False
+    assert chart(service, ANN) == batches
+    storage.put_logged(ANN)
+    with pytest.raises(StoreError):
+        chart(service, ANN)
+
+
+def test_a_damaged_manifest_fails_every_chart_that_it_could_belong_to(storage: Storage, service: Vault) -> None:
+    made, indexed = storage.batch(ANN), storage.put(service, ANN)
+    storage.store().replace(indexed, b"damaged")
+    assert len(chart(service, BEA)) == 1
+    storage.store().delete(indexed)
+    storage.write(f"manifests/{made.operation.batch_id.hex()}", b"damaged")
+    for work in (service.index.compare, service.index.follow, lambda: chart(storage.open(), BEA)):
+        with pytest.raises(Rejected, match="vault repair") as refused:
+            work()
+        assert refused.value.code is Code.E_COMMIT_MISMATCH
+    storage.store().replace(made.operation.batch_id, made.sealed_manifest)
+    assert chart(service, ANN) == {made.operation.batch_id}
 
 
 def test_a_listing_that_failed_is_repeated(storage: Storage, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail():
-        raise StoreError("gone")
-
     service, old = storage.open(), storage.put_unlogged(ANN)
     with monkeypatch.context() as patch, pytest.raises(StoreError):
         patch.setattr(service.store, "batches", fail)
@@ -162,15 +211,163 @@ def test_a_listing_that_failed_is_repeated(storage: Storage, monkeypatch: pytest
     assert chart(service, ANN) == {old}
 
 
-@pytest.mark.parametrize(("suffix", "expected"), [(b"", [bytes(range(16))]), (b"damaged", None)])
-def test_format_1_is_followed_and_nothing_else(storage: Storage, suffix: bytes, expected: list[bytes] | None) -> None:
-    arrived, manifests = storage.open().store.follow(), storage.folder / "v" / "manifests"
-    if storage.bucket is not None:
-        assert arrived() is None
-        storage.bucket.put("v/arrivals/1/1", RECORDED_ENTRY + suffix)
-    else:
-        os.utime(manifests, (0, 1798557782))
-        assert arrived() is None
-        manifests.with_name("arrivals.1").write_bytes(RECORDED_LINE + suffix)
-        os.utime(manifests, (0, 1798557783))
-    assert (arrived(), arrived()) == (expected, [])
+def test_building_the_index_reports_progress_and_resumes_after_a_kill(storage: Storage, monkeypatch) -> None:
+    monkeypatch.setattr(batch_index, "MANIFESTS_AT_ONCE", 10)
+    batches, reports = {storage.put_unlogged(ANN) for _ in range(25)}, []
+    with pytest.raises(Killed):
+        storage.open().index.compare(kill)
+    assert chart(storage.open(progress=lambda *report: reports.append(report)), BEA) == set()
+    assert (reports, storage.counts[MANIFESTS]) == ([(10, 15)], 25)
+    assert (chart(storage.open(), ANN), storage.counts[LISTINGS]) == (batches, 2)
+
+
+def test_a_service_answers_no_chart_until_the_index_is_built(storage: Storage, monkeypatch) -> None:
+    """Neither in the thread that builds it, nor in one that waits."""
+    monkeypatch.setattr(batch_index, "MANIFESTS_AT_ONCE", 1)
+    monkeypatch.setattr(batch_index, "_POLL_S", 0.001)
+    service, batches, refusals = storage.open(patience_s=0), {storage.put_unlogged(ANN) for _ in range(3)}, []
+
+    def refused() -> None:
+        with pytest.raises(Unavailable) as refusal:
+            chart(service, ANN)
+        refusals.append(str(refusal.value))
+
+    def in_another_thread(done: int, total: int) -> None:
+        (thread := threading.Thread(target=refused)).start()
+        thread.join()
+
+    refused()
+    service.index.compare(in_another_thread)
+    assert refusals == [f"the vault is being indexed (1 of {total} batches); try again later" for total in (3, 2)]
+    assert chart(service, ANN) == batches
+
+
+def test_a_database_that_is_replaced_during_the_build_is_not_taken_for_complete(storage: Storage, monkeypatch) -> None:
+    monkeypatch.setattr(batch_index, "MANIFESTS_AT_ONCE", 1)
+    batches = {storage.put_unlogged(ANN) for _ in range(2)}
+    with pytest.raises(Unavailable, match="replaced"):
+        chart(storage.open(progress=lambda *_: storage.database.restore({})), ANN)
+    assert chart(storage.open(), ANN) == batches
+
+
+def test_the_file_charts_saves_reading_manifests_and_is_not_written(storage: Storage) -> None:
+    noted, unnoted = storage.put_unlogged(ANN), storage.put_unlogged(ANN)
+    storage.note(noted, ANN)
+    storage.charts.write_text(text := f"{storage.charts.read_text()}damaged\n{unnoted.hex()}:00")
+    assert (storage.open().index.compare(), storage.counts[MANIFESTS]) == (2, 1)
+    assert (chart(storage.open(), ANN), storage.charts.read_text()) == ({noted, unnoted}, text)
+
+
+def test_rereading_corrects_a_wrong_line_of_the_file_charts(storage: Storage) -> None:
+    service, batch_id = storage.open(), storage.put_unlogged(ANN)
+    storage.note(batch_id, BEA)
+    assert chart(service, BEA) == set()
+    service.index.reread()
+    assert chart(service, ANN) == {batch_id}
+
+
+def test_what_an_earlier_release_writes_beside_us_is_found_at_once(storage: Storage, service: Vault) -> None:
+    storage.note(*chart(service, BEA), BEA)  # It looks up a chart before it writes.
+    batches = set()
+    for _ in range(2):
+        batches.add(storage.put_unlogged(ANN))
+        assert chart(service, ANN) == batches
+    batches.add(storage.put_unlogged(ANN))
+    service.index.retire_charts_file()
+    storage.counts.clear()
+    assert (chart(service, ANN), storage.counts[LISTINGS], storage.charts.exists()) == (batches, 0, False)
+
+
+def test_the_first_batch_of_an_earlier_release_is_found_at_once(storage: Storage) -> None:
+    service = storage.open()
+    assert [chart(service, ANN), chart(service, ANN), storage.counts["transactions"]] == [set(), set(), 1]
+    assert {storage.put_unlogged(ANN)} == chart(service, ANN)
+
+
+def test_a_manifest_that_another_tool_copies_into_a_folder_is_found_at_once(tmp_path: Path) -> None:
+    storage = Storage(tmp_path, "folder")
+    service = storage.open()
+    assert {storage.put(service, ANN)} == (first := chart(service, ANN))
+    assert {*first, storage.put_unlogged(ANN), storage.put(storage.open(), ANN)} == chart(service, ANN)
+
+
+def test_a_lookup_lists_a_bucket_that_no_service_has_listed_for_long(tmp_path: Path, monkeypatch) -> None:
+    storage = Storage(tmp_path, "bucket")
+    service = storage.open()
+    assert {storage.put(service, ANN)} == (first := chart(service, ANN))
+    copied, later_ms = storage.put_unlogged(ANN), batch_index._now_ms() + batch_index.LISTING_AGE_MS_MAX + 1
+    monkeypatch.setattr(batch_index, "_now_ms", lambda: later_ms)
+    with capture_logs() as logged:
+        assert chart(service, ANN) == chart(service, ANN) == {*first, copied}
+    assert ([one["event"] for one in logged], storage.counts[LISTINGS]) == (["arrival_log_bypassed"], 2)
+
+
+def test_a_program_without_the_database_lists_the_vault_once(storage: Storage) -> None:
+    library, batches = Vault(storage.store(), CUSTODIAN.box, storage.charts), set()
+    for _ in range(3):
+        batches.add(storage.put(storage.open(), ANN))
+        assert chart(library, ANN) == batches
+    assert (storage.counts[LISTINGS], storage.charts.exists()) == (1, False)
+
+
+async def test_a_search_by_name_follows_the_log_and_the_listings_of_others(storage: Storage, service: Vault) -> None:
+    async def found(number: int):
+        candidates = await names.candidates(search_words(f"Family{number}"))
+        return candidates.pids, candidates.is_complete
+
+    names = PatientNames(service)
+    assert await found(1) == ([BEA], True)
+    storage.put(storage.open(), ANN)
+    storage.store().arrivals.announce(RECORDED_BATCH)
+    assert (await found(2), storage.counts[LISTINGS]) == (([ANN], True), 1)
+    made = storage.batch(ANN)
+    storage.store().put_all(made.objects, lambda done: None)
+    storage.write(f"manifests/{made.operation.batch_id.hex()}", made.sealed_manifest)
+    service.index.add({made.operation.batch_id: ANN})  # As if the log had lost its entries.
+    service.index.compare()
+    assert await found(3) == ([ANN], True)
+    storage.store().replace(RECORDED_BATCH, b"damaged")
+    assert await found(3) == ([ANN], False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_after_any_history_a_chart_is_what_the_store_holds(storage: Storage, seed: int) -> None:
+    chance, services, owners = random.Random(seed), (storage.open(), storage.open()), {}
+    databases, stores = [{}], [{}]
+    for _ in range(50):
+        service, pid = chance.choice(services), chance.choice((ANN, BEA))
+        match chance.randrange(9):
+            case 0 | 1:
+                owners[storage.put(service, pid)] = pid
+            case 2:
+                owners[storage.put_logged(pid)] = pid
+            case 3 if owners:
+                service.drop_batch(chance.choice(list(owners)))
+            case 4:
+                chance.choice((service.index.follow, service.index.retire_charts_file))()
+            case 5:
+                databases.append(storage.database.backup())
+                stores.append(storage.backup())
+            case 6:
+                storage.database.restore(chance.choice(databases))
+            case 7:
+                storage.restore(chance.choice(stores))
+            case 8:
+                storage.charts.touch()
+                owners[storage.put_unlogged(pid)] = pid
+        if chance.random() < 0.5:
+            assert chart(service, pid) == {one for one in storage.store().batches() if owners[one] == pid}
+
+
+def test_format_1_is_read_and_written_and_a_newer_one_is_refused(tmp_path: Path) -> None:
+    storage, checkpoint = Storage(tmp_path, "folder"), Checkpoint(b"file 73 5", 1_798_557_782_000, ((BEA, 7),))
+    storage.open().index.add({RECORDED_BATCH: ANN})
+    with storage.database.transaction() as rows:
+        BatchRows(rows).set_checkpoint(checkpoint)
+        assert BatchRows(rows).checkpoint() == checkpoint
+    assert storage.database.backup() == RECORDED_ROWS
+    storage.database.tables.put(CHECKPOINT, {b"": b"\2"})
+    for work in (lambda: chart(storage.open(), ANN), lambda: storage.put(storage.open(), ANN)):
+        with pytest.raises(StoreError, match="has format 2"):
+            work()
