@@ -23,7 +23,7 @@ from starlette.routing import Route
 
 from bench.gateway.programs import stop_in_order
 from bench.procfs import usage
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import open_tables
 from p2pledger.custodian.service.patient_merges import UNSENT
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import served
@@ -82,7 +82,8 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 settings.write_text(settings.read_text().replace("OFFICE", f"{office.host}:{office.port}={name}"))
                 others = {"vault service": service.process.pid, "one node": cluster.pids()[name]}
                 await measure(folder / "gateway", given.patients, others)
-                print(f"{Tables(layout.office_tables, wallet.custodian).count(UNSENT)} merges are still being sent")
+                unsent = open_tables(cluster.member(name).load_home(), wallet.custodian).count(UNSENT)
+                print(f"{unsent} merges are still being sent")
             nursery.cancel_scope.cancel()
 
 

@@ -546,6 +546,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "vault.office_wire": ("vault.custodian_wire",),
     "vault.own_wire": ("vault.patient_wire",),
     # Paths of release 0.3.0
+    "custodian.service.locks": ("store.file_locks", "store.locks"),
     "gateway.access": (),
     "gateway.auth": (),
     "gateway.backends": (),
@@ -1166,5 +1167,6 @@ NAMES: dict[str, str] = {
     "portal.staff.vault_client.open_line": "portal.staff.vault_client.open_vault_session",
     "portal.notices.relay.ANSWER_S": "portal.notices.relay.REPLY_TIMEOUT_S",
     "portal.notices.sender.RETRY_MOST_S": "portal.notices.sender.RETRY_MAX_S",
+    "store.file_locks.ServiceLocks": "store.file_locks.FileLocks",
 }
 """Names that were renamed, or that left a module which still exists. A row also covers the old paths of its module."""

@@ -1,4 +1,4 @@
-"""Fixtures and hooks for all tests: selection by tier (tests/tiers.py) and attack tests (tests/attack.py)."""
+"""Fixtures and hooks for all tests: tiers (tiers.py), attack tests (attack.py) and PostgreSQL (postgres.py)."""
 
 from collections.abc import Iterator
 
@@ -6,6 +6,7 @@ import hypothesis
 import pytest
 
 from tests.attack import Without
+from tests.postgres import PostgresServer, redirect_stores
 from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, places
 
 # A busy machine must not fail a test. Where CI is set, Hypothesis also draws the same examples in every run.
@@ -23,7 +24,31 @@ def without() -> Iterator[Without]:
     checks.finish()
 
 
+@pytest.fixture(scope="session")
+def postgres() -> Iterator[PostgresServer]:
+    """A server for the whole run. Mark the test `system`, and start a server of its own to stop or freeze one."""
+    with PostgresServer.create() as server:
+        yield server
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.system)])
+def each_database(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run a test twice: as it is, and in the system tier with every store of this process on PostgreSQL."""
+    if request.param == "postgres":
+        redirect_stores(request.getfixturevalue("postgres"), monkeypatch)
+    return request.param
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _stores_option(request: pytest.FixtureRequest) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        if request.config.getoption("--stores") == "postgres":
+            redirect_stores(request.getfixturevalue("postgres"), monkeypatch)
+        yield
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--stores", choices=("sqlite", "postgres"), help="where the stores of in-process tests are")
     group = parser.getgroup("tiers", "test tiers (docs/testing.md)")
     group.addoption("--tier", choices=TIERS, help="run only this tier")
     group.addoption("--group", choices=GROUPS, help="run only this group of the extended tier")

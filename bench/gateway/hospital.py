@@ -21,7 +21,7 @@ from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.consent_cards import TABLE as CARDS
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import free_port
@@ -158,7 +158,7 @@ class Hospital:
 
     @property
     def _tables(self) -> Tables:
-        return Tables(self.cluster.member(self.member).layout.office_tables, self.cluster.wallet(self.member).custodian)
+        return open_tables(self.cluster.member(self.member).load_home(), self.cluster.wallet(self.member).custodian)
 
 
 @contextmanager

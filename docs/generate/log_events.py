@@ -25,6 +25,7 @@ _DAEMONS = (
     "portal",
     "medicines",
     "scim",
+    "store",
 )
 _METHODS = ("debug", "info", "warning", "error", "critical")
 

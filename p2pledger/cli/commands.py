@@ -70,6 +70,7 @@ SECTIONS = {
             "provisioning", "services.scim:provisioning", "Receive staff from an identity provider, over SCIM."
         ),
         TopLevelCommand("portal", "services.portal:portal", "Run the web portal for patients and staff."),
+        TopLevelCommand("store", "services.store:store", "Set up and upgrade the services' database."),
     ),
     "Applications": (
         TopLevelCommand("trial", "applications.trial:trial", "Register clinical trials and verify their reports."),

@@ -5,7 +5,6 @@ with the node's keys. It checks with its own node before serving anything to a r
 """
 
 import json
-import math
 import os
 import re
 import signal
@@ -34,7 +33,7 @@ from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
 from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.failover import FailoverReplica
 from p2pledger.custodian.service.replica_handover import FailoverUpdater
@@ -250,7 +249,7 @@ class VaultProcess:
             lambda: OrganisationWallet(house, node.account, custodian),
             vault,
             replicas,
-            layout.office_tables,
+            office_location(home),
             layout.labels,
             staff,
             own,
@@ -258,10 +257,7 @@ class VaultProcess:
             settings.shared_systems,
         )
         self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
-        gateways, tables = (
-            own | gateways_of("vault.partners", settings.partners),
-            Tables(layout.office_tables, custodian),
-        )
+        gateways, tables = own | gateways_of("vault.partners", settings.partners), open_tables(home, custodian)
         self._locks, self._scopes = tables.locks, AccessScopes(tables)
         self._restores = RestoreWatcher(lambda: node.ledger, home, tables)
         self._briefers = {
@@ -304,7 +300,7 @@ class VaultProcess:
                 nursery.start_soon(self._follow_address_book)
                 nursery.start_soon(self._follow_account)
                 if self._briefers:
-                    nursery.start_soon(self._update_failover_replicas)
+                    nursery.start_soon(self._locks.run_single, "failover replicas", self._update_failover_replicas)
                 nursery.start_soon(self._dispatcher.patients.send_always)
                 nursery.start_soon(self._dispatcher.identities.prepare)
                 if self.home.config.vault.gateways:
@@ -337,7 +333,7 @@ class VaultProcess:
 
     async def _update_failover_replicas(self) -> None:
         """Keep the failover replicas up to date. One service does this, and another takes over when it ends."""
-        async with self._locks.hold("failover replicas", wait_s=math.inf), trio.open_nursery() as nursery:
+        async with trio.open_nursery() as nursery:
             for place, briefer in self._briefers.items():
                 nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
 
@@ -413,7 +409,7 @@ class VaultProcess:
         if owner not in self.members.values():
             raise Rejected(Code.E_UNAVAILABLE, f"this vault keeps no copies for organisation {owner.hex()}")
         if owner not in self._standing_in:
-            tables, node = Tables(self.home.layout.stand_in_tables(owner), self._custodian), self._node
+            tables, node = open_stand_in(self.home, self._custodian, owner), self._node
             self._standing_in[owner] = FailoverReplica(
                 copies_of(self.home, owner), tables, lambda: node.ledger, node.judge
             )

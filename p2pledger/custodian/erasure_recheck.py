@@ -27,7 +27,7 @@ from p2pledger.custodian.erasure import (
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.ingest.commit import patient_of
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.service.locks import ServiceLocks
+from p2pledger.custodian.service.database import open_locks
 from p2pledger.health import state_keys
 from p2pledger.health.records.erasure import ErasedPart, Erasure
 from p2pledger.node.home.home import Home
@@ -79,7 +79,7 @@ async def recheck_vault(
     if not parts:
         return Rechecked(len(batches), 0, 0)
     context, names, failures = erasure_context(home, vault), list[bytes](), list[str]()
-    async with ServiceLocks(home.layout.office_tables).hold(LOCK):
+    async with open_locks(home).hold(LOCK):
         owners, back = await trio.to_thread.run_sync(_look_up, vault, parts)
         if wanted := parts if is_thorough else back:
             patients = {part: await patient_of(ledger, owners[part]) for part in wanted}

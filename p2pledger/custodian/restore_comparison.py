@@ -1,7 +1,7 @@
 """Compare the custodian's database with the chain, to find the patients whom a restore has made it forget.
 
 A database counts as restored if a backup has marked it (`node/home/backup_mark.py`), if it is behind its revision file
-(`service/database_revision.py`), or if it lacks a patient whom this custodian has enrolled, because an enrolment is
+(`store/restores.py`), or if it lacks a patient whom this custodian has enrolled, because an enrolment is
 stored before it is sent. A patient who has her own wallet proves nothing, because she may never have been imported.
 `service/enrolment_hold.py` acts on the result, and `restore_losses.py` reports what else was lost.
 """
@@ -27,12 +27,12 @@ from p2pledger.health.consent.contracts import load_all
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity.directory import Identity
-from p2pledger.node.home.backup_mark import UNKNOWN_AGE, BackupMark
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.state.view import StateView
+from p2pledger.store.restores import UNKNOWN_AGE, BackupMark
 from p2pledger.wallet.keyring import Custodian
 
 RESTORES = "restores"

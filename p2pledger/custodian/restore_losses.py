@@ -27,7 +27,7 @@ from p2pledger.custodian.restore_comparison import (
     restores_of,
 )
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, office_location, open_tables
 from p2pledger.custodian.service.enrolment_hold import missing_patients
 from p2pledger.custodian.service.patient_index import NAMES
 from p2pledger.custodian.service.staff import TABLE as STAFF
@@ -104,7 +104,7 @@ ALL_KINDS = (PATIENTS, IDENTIFIERS, RECORDS, CARDS, STAFF_LIST, *UNCOUNTED)
 
 def tables_of(home: Home) -> Tables:
     """Open the database of a home's custodian service. Raises ConfigError."""
-    return Tables(home.layout.office_tables, custodian_of(home))
+    return open_tables(home, custodian_of(home))
 
 
 def open_restores(tables: Tables) -> list[Restore]:
@@ -218,7 +218,7 @@ def _lost_departures(tables: Tables, file: Path, identities: Sequence[Identity],
 async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:
     """Report the losses of a restore to `doctor`."""
     health = Checkup(home.card.name)
-    if home.organisation_keys is None or not home.layout.office_tables.exists():
+    if home.organisation_keys is None or not office_location(home).exists():
         return health
     try:
         tables = tables_of(home)

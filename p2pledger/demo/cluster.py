@@ -30,7 +30,7 @@ from p2pledger.client.links import Node as NodeAddress
 from p2pledger.node.application import absolute
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium, default_members, render_config
-from p2pledger.node.home.home import Layout, load_founding
+from p2pledger.node.home.home import Home, Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
 from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -55,6 +55,10 @@ class Member:
     @property
     def layout(self) -> Layout:
         return Layout(self.home, self.created.organisation_keys)
+
+    def load_home(self) -> Home:
+        """Load the home with the settings that the member's vault service gets. Raises ConfigError."""
+        return Home.load(self.home, os.environ, organisation_keys=self.created.organisation_keys)
 
     @property
     def log(self) -> Path:

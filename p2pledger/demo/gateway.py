@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from p2pledger.client.ledger import open_ledger
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
@@ -269,7 +269,7 @@ async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Map
 async def _enter(cluster: Cluster, member: str, upstream: str, patients: Mapping[str, Wallet]) -> ConsentCard:
     """Register patients at a hospital. The first of them lets the staff of the first hospital read there."""
     hospital, cards = cluster.wallet(member), list[ConsentCard]()
-    table = PeopleTable(Tables(cluster.member(member).layout.office_tables, hospital.custodian))
+    table = PeopleTable(open_tables(cluster.member(member).load_home(), hospital.custodian))
     for identifier, wallet in patients.items():
         patient = wallet.at(hospital.organisation)
         table.enter({(upstream, identifier): Person(Bytes16(hospital.organisation), Bytes16(patient.did))})

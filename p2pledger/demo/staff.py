@@ -12,7 +12,7 @@ import httpx2
 import trio
 
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster, ProcessFailed
 from p2pledger.demo.gateway import free_port, served
@@ -101,7 +101,7 @@ async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
 
 def tables_of(stage: DemoStage, member: str) -> Tables:
     """Open the database of an organisation's custodian service."""
-    return Tables(stage.cluster.member(member).layout.office_tables, stage.organisations[member].custodian)
+    return open_tables(stage.cluster.member(member).load_home(), stage.organisations[member].custodian)
 
 
 def share_identifiers(cluster: Cluster, member: str, system: str) -> None:

@@ -20,6 +20,7 @@ from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
 from p2pledger.node.settings_editor import put_setting
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.store.settings import StoreSection
 
 FILE = "gateway.toml"
 WORKERS_MAX = 8
@@ -295,6 +296,7 @@ class GatewayConfig(_Section, frozen=True):
     outgoing: OutgoingSection = OutgoingSection()
     leases: LeasesSection = LeasesSection()
     limits: LimitsSection = LimitsSection()
+    store: StoreSection = StoreSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least severe level that is logged."""
     log_format: Literal["json", "console"] = "json"
@@ -339,6 +341,7 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {error}") from error
     _check_url("base", config.base, ("https", "http"))
+    config.store.check()
     if config.overlay is not None:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)

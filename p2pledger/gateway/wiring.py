@@ -70,6 +70,7 @@ from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.store import store_location
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
@@ -84,6 +85,7 @@ from p2pledger.http.outgoing import Outgoing, load_outgoing
 from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.store.store import Store
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard
 
@@ -129,6 +131,10 @@ class GatewaySetup:
     def journal_folder(self) -> Path:
         """The folder for this process's journal, access details and leases."""
         return self.folder / (f"journal-{self.worker}" if self.worker else "journal")
+
+    def open_store(self) -> Store:
+        """Open the gateway's store. Raises ConfigError."""
+        return Store(store_location(self.folder, self.config), self.staff_keys().store_keys(), self.now_s)
 
     @property
     def own_node(self) -> Node | None:

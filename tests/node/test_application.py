@@ -58,7 +58,7 @@ async def test_a_node_runs_its_own_application_and_loads_nothing_of_the_health_l
                 await user.current(key(1))
         await cluster.stop(timeout_s=120)
         modules = (cluster.homes[name] / "modules").read_text().split()
-    assert "p2pledger.node.node" in modules
+    assert "p2pledger.node.node" in modules and "sqlalchemy" not in modules
     assert [module for module in modules if re.match(rf"p2pledger\.({HEALTH_LAYER})\b", module)] == []
 
 

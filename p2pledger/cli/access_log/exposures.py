@@ -42,10 +42,10 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
     Example:
       p2pledger audit exposures --until 2027-01-31
     """
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
 
     own = connection.organisation()
-    tables = Tables(connection.home().layout.office_tables, own.custodian)
+    tables = open_tables(connection.home(), own.custodian)
     patients = list(dict.fromkeys(pids)) or _own_patients(connection, tables)
 
     async def work(ledger: "LedgerClient") -> "tuple[list[Exposure], list[PartialLog]]":

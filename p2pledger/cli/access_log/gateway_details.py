@@ -61,8 +61,9 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
 def _warn_of_restores(connection: Connection, since_ms: int) -> None:
     from p2pledger.custodian.restore_comparison import is_uncompared, restores_of
     from p2pledger.custodian.restore_losses import period_of, tables_of
+    from p2pledger.custodian.service.database import office_location
 
-    if connection.home().layout.office_tables.exists():
+    if office_location(connection.home()).exists():
         tables = tables_of(connection.home())
         if is_uncompared(tables):
             say("warning: this home was restored from a backup, and the details of later requests are lost")
@@ -105,13 +106,13 @@ def _as_stored(connection: Connection, pid: bytes, vault: str | None) -> "list[A
     import trio
 
     from p2pledger.custodian.service.access_details import AccessDetails
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import office_location, open_tables
 
     if vault is not None:
         return trio.run(_ask, connection, pid, vault)
-    if connection.wallet_file is not None or not (path := connection.home().layout.office_tables).exists():
+    if connection.wallet_file is not None or not office_location(connection.home()).exists():
         return []
-    return AccessDetails(Tables(path, connection.organisation().custodian)).of(pid)
+    return AccessDetails(open_tables(connection.home(), connection.organisation().custodian)).of(pid)
 
 
 async def _ask(connection: Connection, pid: bytes, vault: str) -> "list[AccessDetail]":

@@ -153,9 +153,9 @@ def contacts(connection: Connection, tell: "Sequence[str]") -> tuple[bytes, ...]
 
 def tables(connection: Connection) -> "Tables":
     """Open the custodian service's database (`office.db`) in the home directory."""
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
 
-    return Tables(connection.home().layout.office_tables, connection.organisation().custodian)
+    return open_tables(connection.home(), connection.organisation().custodian)
 
 
 def _captured(connection: Connection) -> "CapturedEvents":

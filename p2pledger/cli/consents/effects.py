@@ -81,11 +81,11 @@ def explain(
 def _stored_names(connection: Connection, held: "PatientConsents") -> "list[ActorOpening]":
     """Return the readers' names that this organisation's custodian service has, from cards and from the portal."""
     from p2pledger.custodian.service.consent_cards import Cards
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.reader_notes import ReaderNotes
 
     own, pids = connection.organisation(), [one.pid for one in held.identities]
-    tables = Tables(connection.home().layout.office_tables, own.custodian)
+    tables = open_tables(connection.home(), own.custodian)
 
     async def work(ledger: "LedgerClient") -> "list[ActorOpening]":
         notes = [note.actor for pid in pids for note in await ReaderNotes(tables, lambda: ledger).of(pid)]

@@ -30,7 +30,7 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     identity, or a second identity to a patient whom the organisation has enrolled; the exit status is then 2.
     """
     from p2pledger.custodian.service import identifier_import
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
     from p2pledger.custodian.service.patient_index import read_people
     from p2pledger.node.home.home import read_text
@@ -39,7 +39,7 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     home, wallet = connection.home(), connection.organisation()
     members = {member.name: member.organisation for member in connection.members()}
     people = read_people(read_text(table, 256 * 1024 * 1024, OR_WINDOWS_1252), home.card.organisation, members)
-    with Tables(home.layout.office_tables, wallet.custodian).transaction() as rows:
+    with open_tables(home, wallet.custodian).transaction() as rows:
         result = identifier_import.import_identifiers(EnrolmentRows(rows, wallet.custodian), people)
     say(f"{counted(result.imported, 'identifier was', 'identifiers were')} imported")
     if result.moved:

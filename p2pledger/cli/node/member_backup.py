@@ -226,12 +226,13 @@ def losses(connection: Connection, accept: bool, rolled_back: bool) -> None:
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian import restore_losses as lost
     from p2pledger.custodian.restore_comparison import compare, is_uncompared
-    from p2pledger.node.home.backup_mark import UNKNOWN_AGE, mark_as_copy
+    from p2pledger.store.restores import UNKNOWN_AGE
 
     home = connection.home()
-    if rolled_back:
-        mark_as_copy(home.layout.office_tables, UNKNOWN_AGE)
     tables = lost.tables_of(home)
+    if rolled_back:
+        with tables.transaction() as rows:
+            rows.add_backup_mark(UNKNOWN_AGE)
     if is_uncompared(tables):
         connection.ask(connection.organisation().account, lambda ledger: compare(ledger, home, tables))
     restores, found = lost.open_restores(tables), lost.counted_losses(home, tables, now_ms())

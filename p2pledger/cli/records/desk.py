@@ -42,11 +42,11 @@ class DeskOptions:
 
     def run(self, work: "Callable[[PatientDesk], Awaitable[T]]") -> T:
         """Run `work` with the organisation's desk."""
-        from p2pledger.custodian.service.database import Tables
+        from p2pledger.custodian.service.database import open_tables
         from p2pledger.custodian.service.patient_desk import PatientDesk
 
         wallet = self.connection.organisation()
-        tables = Tables(self.connection.home().layout.office_tables, wallet.custodian)
+        tables = open_tables(self.connection.home(), wallet.custodian)
 
         async def opened(ledger: "LedgerClient") -> T:
             await ledger.update_epochs()

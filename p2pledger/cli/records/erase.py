@@ -62,7 +62,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     from p2pledger.custodian.erasure_recheck import LOCK
     from p2pledger.custodian.erasure_replicas import prepare_order
     from p2pledger.custodian.ingest.commit import patient_of
-    from p2pledger.custodian.service.locks import ServiceLocks
+    from p2pledger.custodian.service.database import open_locks
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
 
@@ -84,7 +84,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
 
     async def delete() -> None:
         await prepare_order(asked, context, replicas_of(connection.home(), context.vault))
-        async with ServiceLocks(connection.home().layout.office_tables).hold(LOCK):
+        async with open_locks(connection.home()).hold(LOCK):
             for step in carry_out(asked, context, patient, now_ms()):
                 say(f"done: {step}")
 

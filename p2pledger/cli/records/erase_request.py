@@ -139,13 +139,13 @@ def decide(
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
     from p2pledger.cli.records.vault import register_replica_holders
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.erasure_letters import ErasureLetters
 
     if (basis is None) == (refuse or bool(kept)):
         raise InvalidInput("--refuse and --keep need --basis, and --basis is allowed only with one of them")
     decider, custodian = _decider(connection), connection.organisation().custodian
-    letters = ErasureLetters(Tables(connection.home().layout.office_tables, custodian), custodian)
+    letters = ErasureLetters(open_tables(connection.home(), custodian), custodian)
     if refuse:
         decider.refuse(erase_id, basis, reason)
         letters.forget(erase_id)

@@ -81,11 +81,11 @@ def joined(options: DeskOptions) -> None:
 
     Release 0.3.0 joined patients who shared any identifier. Part them with 'patient split'. This reads every patient.
     """
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.identity_splits import joined_identities
 
     custodian = options.connection.organisation().custodian
-    tables = Tables(options.connection.home().layout.office_tables, custodian)
+    tables = open_tables(options.connection.home(), custodian)
     rows = [{"pid": pid, "numbers": numbers(held)} for pid, held in joined_identities(tables, custodian)]
     options.connection.session.show_all(rows, ["pid", "numbers"])
     say(f"{counted(len(rows), 'identity has', 'identities have')} two numbers in one system")

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import IngestContext
     from p2pledger.custodian.ingest.split_by_patient import Charts
-    from p2pledger.custodian.service.locks import ServiceLocks
     from p2pledger.records.vault import Vault
+    from p2pledger.store.locks import Locks
     from p2pledger.wallet.keyring import Patient
 
 ONE_TIME = click.option(
@@ -163,11 +163,11 @@ def _is_listing(path: Path) -> bool:
         return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()
 
 
-def locks_of(connection: Connection) -> "ServiceLocks":
+def locks_of(connection: Connection) -> "Locks":
     """Return the locks that this command shares with the home's vault services."""
-    from p2pledger.custodian.service.locks import ServiceLocks
+    from p2pledger.custodian.service.database import open_locks
 
-    return ServiceLocks(connection.home().layout.office_tables)
+    return open_locks(connection.home())
 
 
 def report_heirs(heirs: "HeirRelabeller") -> None:

@@ -41,7 +41,7 @@ def serve(connection: Connection) -> None:
     from p2pledger.custodian.adt.listener import Listener
     from p2pledger.custodian.adt.receiver import Receiver
     from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.enrolment import PatientRegistry
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.process import become_daemon
@@ -50,7 +50,7 @@ def serve(connection: Connection) -> None:
     home, wallet = connection.home(), connection.organisation()
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     node = OwnNode(home, lambda: own_node(home), wallet.account)
-    tables = Tables(home.layout.office_tables, wallet.custodian)
+    tables = open_tables(home, wallet.custodian)
     # Waiting for a block after every message would slow the feed down. The vault service sends the changes in batches.
     patients = PatientRegistry(tables, lambda: node.ledger, wallet.custodian, wait_s=0)
     receiver = Receiver(home.config.adt, patients, tables)
@@ -72,9 +72,9 @@ def refused(connection: Connection, since_ms: int | None) -> None:
     """
     from p2pledger.client.time_display import moment
     from p2pledger.custodian.adt.refusals import refused_messages
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
 
-    tables = Tables(connection.home().layout.office_tables, connection.organisation().custodian)
+    tables = open_tables(connection.home(), connection.organisation().custodian)
     columns = ["time", "sender", "control id", "event", "condition", "reason"]
     found = (
         (moment(one.time_ms), one.sender, one.control_id, one.event, one.condition or "accepted", one.reason)

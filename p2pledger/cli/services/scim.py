@@ -107,6 +107,6 @@ def reset(connection: Connection) -> None:
 
 
 def _tables(connection: Connection) -> "Tables":
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
 
-    return Tables(connection.home().layout.office_tables, connection.organisation().custodian)
+    return open_tables(connection.home(), connection.organisation().custodian)

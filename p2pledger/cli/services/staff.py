@@ -213,13 +213,13 @@ def key(connection: Connection) -> None:
 @with_connection
 def names(connection: Connection, target: Path) -> None:
     """Sign the names of all staff with an approved device, so that patients can see who read their records."""
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.names import sign_names
     from p2pledger.portal.staff.devices import all_devices
 
     keys, chain = connection.organisation(), connection.founding().chain
-    devices = all_devices(Tables(connection.home().layout.office_tables, keys.custodian))
+    devices = all_devices(open_tables(connection.home(), keys.custodian))
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
     write_new(target, sign_names(keys.account, keys.organisation, chain, people), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
@@ -260,7 +260,7 @@ def _watchable(outgoing: "Outgoing", *urls: str) -> list[str]:
 
 def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer":
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.database import open_tables
     from p2pledger.portal.staff.organisation import Employer
     from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -274,7 +274,7 @@ def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer
         node.follow_account()
         return node.ledger
 
-    tables = Tables(home.layout.office_tables, first.custodian)
+    tables = open_tables(home, first.custodian)
     return Employer(ledger, wallet, tables, home.layout.root / home.config.vault.staff, people)
 
 

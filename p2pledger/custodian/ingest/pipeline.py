@@ -17,13 +17,13 @@ from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
-from p2pledger.custodian.service.locks import ServiceLocks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Progress, Vault, silent
+from p2pledger.store.locks import Locks
 from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
@@ -37,7 +37,7 @@ class IngestRun:
         origin: IngestContext,
         vault: Vault,
         replicas: Replicas | None = None,
-        locks: ServiceLocks | None = None,
+        locks: Locks | None = None,
     ) -> None:
         """Prepare a run. Pass the home's `locks` if a vault service or another command may write to the same charts."""
         self._charts, self._origin, self._locks = charts, origin, locks

@@ -49,6 +49,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
+from p2pledger.store.settings import Location
 from p2pledger.vault.custodian_wire import (
     AskNode,
     CardsReply,
@@ -161,7 +162,7 @@ class CustodianDispatcher:
         wallet: Callable[[], OrganisationWallet],
         vault: Vault,
         replicas: Replicas,
-        tables_file: Path,
+        tables_file: Path | Location,
         labels: Path,
         staff_list: Path,
         own: Collection[AccountKey],

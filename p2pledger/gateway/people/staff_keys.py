@@ -11,6 +11,7 @@ from pathlib import Path
 from p2pledger.custodian.service import staff_list
 from p2pledger.node.home.home import load_seed, write_new
 from p2pledger.primitives.codec import encode
+from p2pledger.store.keys import StoreKeys
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 SECRET_BYTES = 32
@@ -51,6 +52,10 @@ class StaffKeys:
     def details_key(self) -> bytes:
         """Return the key that encrypts access details while they wait for the custodian service."""
         return self._derived("details")
+
+    def store_keys(self) -> StoreKeys:
+        """Return the keys of the gateway's store."""
+        return StoreKeys.derive(self._derived("store"), "gateway")
 
     def _derived(self, *names: str) -> bytes:
         return blake2b(encode(names), key=self._secret, digest_size=32, person=b"p2pl/staff/1").digest()

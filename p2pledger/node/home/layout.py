@@ -103,7 +103,7 @@ class Layout:
 
     @property
     def office_tables(self) -> Path:
-        """The custodian service's database, which its gateways query (`custodian/service/database.py`)."""
+        """The custodian service's database, unless it is on a server. Open it with `custodian/service/database.py`."""
         return self.root / "office.db"
 
     @property
@@ -175,6 +175,10 @@ class Layout:
     def stand_in_tables(self, custodian: bytes) -> Path:
         """Return the path of the database with which we serve another custodian's readers as its failover replica."""
         return self.root / f"stand-in-{custodian.hex()}.db"
+
+    def stand_in_files(self) -> list[Path]:
+        """Return those of these databases that exist."""
+        return sorted(self.root.glob("stand-in-*.db"))
 
     @property
     def vault_lock(self) -> Path:

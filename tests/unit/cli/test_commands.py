@@ -139,7 +139,7 @@ def test_the_help_of_a_former_group_gives_the_current_names():
     ("typed", "incomplete", "offered"),
     [
         ("", "mem", ["member"]),
-        ("", "s", ["sim", "start", "status"]),
+        ("", "s", ["sim", "start", "status", "store"]),
         ("member", "re", ["register", "rekey", "remove", "replace", "restore", "resume"]),
         ("member", "i", []),
         ("medicine", "k", []),

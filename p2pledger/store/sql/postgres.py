@@ -1,0 +1,351 @@
+"""The shared database: a schema on a PostgreSQL server, which may have standbys.
+
+Failover is the server's business. Ours is to notice within seconds that a server is gone, and to find the one that
+accepts writes now. TCP notices a dead machine, but the kernel of a frozen server still acknowledges packets, so we also
+give up on a server that stays silent for longer than any statement may take.
+
+psycopg's errors refer to their connection, which knows the password. So they are never chained to ours.
+"""
+
+import math
+import select
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import closing
+from functools import cache
+from hashlib import blake2b
+from threading import Lock
+from typing import Any, TypeVar
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.pq import TransactionStatus
+
+from p2pledger.primitives.errors import ConfigError, StoreError, UnusableStore
+from p2pledger.store.errors import CommitUnknown, StoreUnavailable, StoreUnreachable
+from p2pledger.store.settings import Server
+from p2pledger.store.sql import connection as connections
+from p2pledger.store.sql.connection import Connection, Row
+from p2pledger.store.sql.formats import UPGRADE_TURN, format_of, migrate
+from p2pledger.store.sql.postgres_statements import PostgresStatements
+from p2pledger.store.sql.schema import FORMAT
+from p2pledger.store.sql.statements import Statement
+
+T = TypeVar("T")
+_UPGRADE_S = 3_600
+"""How long one statement of a migration may take."""
+_PROBE_WAIT_S = 0.25
+"""During an outage one thread tries to connect. The others wait so long for it, and then fail."""
+_KEEP_ALIVE_S = 1.0
+_CHUNK_ROWS, _CHUNK_BYTES = 1_000, 1024 * 1024
+_HOST_KEYS = ("host", "hostaddr", "port")
+
+# SQLSTATE codes
+_LOCK_TIMEOUT = "55P03"
+_BUSY = (_LOCK_TIMEOUT, "57014", "40001", "40P01", "25P03")
+"""Timeouts, and conflicts between transactions."""
+_GONE = ("08", "57P", "25006")
+"""The connection has failed, the server is shutting down, or it has become a standby."""
+
+_CONFIGURE = Statement(
+    """SELECT set_config(name, value, false) FROM unnest(%(names)s::text[], %(values)s::text[]) AS given (name, value)
+    UNION ALL SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') IN ('off', 'local')""",
+    is_change=False,
+)
+_HAS_TABLE = Statement("SELECT 1 WHERE to_regclass(%(name)s) IS NOT NULL", is_change=False)
+_HAS_SCHEMA = Statement("SELECT 1 FROM pg_namespace WHERE nspname = %(name)s", is_change=False)
+_statements = cache(PostgresStatements)
+
+
+class PostgresDriver:
+    """Connects to whichever of a URL's hosts accepts writes."""
+
+    def __init__(self, server: Server) -> None:
+        """Raises ConfigError."""
+        self.server = server
+        self._parameters, self._hosts = _parse(server)
+        """The host that answered last comes first."""
+        self.failures = 0
+        """How many connections have failed. Those from before the last failure are not used again."""
+        self._outage: tuple[float, str] | None = None
+        """When and why the server last failed, until it answers again."""
+        self._probing, self._has_format = Lock(), False
+
+    def open(self) -> Connection:
+        connection = self._connect_or_fail_fast()
+        try:
+            self._check_format(connection)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def upgrade(self) -> int:
+        with closing(self._connect(_UPGRADE_S)) as connection:
+            connection.begin(UPGRADE_TURN)
+            if not connection.run(_HAS_SCHEMA, name=self.server.schema):  # IF NOT EXISTS would need the privilege too.
+                connection.run(Statement(f"CREATE SCHEMA {_quoted(self.server.schema)}", is_change=True))
+            connection.commit()
+            if (before := format_of(connection, self.server)) == FORMAT:
+                return before
+            return migrate(connection, "postgresql+psycopg", self.server)
+
+    def require_no_outage_since(self, began_s: float) -> None:
+        if (outage := self._outage) is not None and outage[0] > began_s:
+            raise StoreUnreachable(outage[1])
+
+    def note_failure(self, reason: str, host: Mapping[str, str] | None = None) -> str:
+        """Remember that the server has failed, try `host` last from now on, and return the message for an error."""
+        message = f"cannot reach {self.server}: {reason}"
+        self._hosts = sorted(self._hosts, key=lambda one: one is host)
+        self._outage = time.monotonic(), message
+        return message
+
+    def _check_format(self, connection: Connection) -> None:
+        """Check the format once. A running service goes on when the schema is upgraded, since that only adds to it."""
+        if not self._has_format and (found := format_of(connection, self.server)) < FORMAT:
+            state = f"has format {found}" if found else "has no tables that this role may use"
+            raise UnusableStore(
+                f"{self.server} {state}, and this release needs format {FORMAT}. Run 'p2pledger store upgrade'"
+            )
+        self._has_format = True
+
+    def _connect_or_fail_fast(self) -> "PostgresConnection":
+        if (outage := self._outage) is None:
+            return self._connect(self.server.timeout_s)
+        if self._probing.acquire(timeout=_PROBE_WAIT_S):
+            try:
+                if self._outage is not None:
+                    return self._connect(self.server.timeout_s)
+            finally:
+                self._probing.release()
+        elif self._outage is not None:
+            raise StoreUnreachable(outage[1])
+        return self._connect(self.server.timeout_s)
+
+    def _connect(self, timeout_s: int) -> "PostgresConnection":
+        reasons = []
+        for host in self._hosts:
+            try:
+                raw = _WatchedConnection.connect(autocommit=True, **self._parameters, **host, **self._password())
+            except psycopg.Error as error:
+                reason = " ".join(str(error).split())
+                reasons.append(f"{host.get('host', '')}: {reason}" if len(self._hosts) > 1 else reason)
+                continue
+            raw.silence_s = timeout_s + 1
+            connection = PostgresConnection(raw, self, host)
+            connection.configure(timeout_s)
+            self._hosts, self._outage = sorted(self._hosts, key=lambda one: one is not host), None
+            return connection
+        raise StoreUnreachable(self.note_failure("; ".join(reasons)))
+
+    def _password(self) -> dict[str, Any]:
+        if (path := self.server.password_file) is None:
+            return {}
+        try:
+            return {"password": path.read_text(encoding="utf-8").rstrip("\r\n")}
+        except OSError as error:
+            reason = error.strerror
+        except UnicodeError:
+            reason = "it is not UTF-8 text"
+        raise UnusableStore(f"store.password_file = {str(path)!r} cannot be read: {reason}")
+
+
+def _parse(server: Server) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+    """Return libpq's parameters, and those that select each host. The URL overrides our defaults."""
+    try:
+        given = {name: str(value) for name, value in conninfo_to_dict(server.url).items()}
+    except psycopg.Error as error:
+        raise ConfigError(f"store.url is not a PostgreSQL URL: {str(error).strip()}") from None
+    lists = {key: given.pop(key).split(",") for key in _HOST_KEYS if key in given}
+    count = max(map(len, lists.values()), default=1)
+    if any(len(values) != count and (key, len(values)) != ("port", 1) for key, values in lists.items()):
+        raise ConfigError("store.url has different numbers of hosts, addresses and ports")
+    hosts = [{key: values[number % len(values)] for key, values in lists.items()} for number in range(count)]
+    defaults = {
+        "application_name": "p2pledger",
+        "target_session_attrs": "read-write",
+        "connect_timeout": min(max(2, server.timeout_s - 1), 10),
+        "keepalives_idle": 5,
+        "keepalives_interval": 1,
+        "tcp_user_timeout": (server.timeout_s + 1) * 1000,
+    }
+    return defaults | given, hosts
+
+
+class _Silence(psycopg.OperationalError):
+    """The server has neither sent nor accepted anything for too long."""
+
+
+class _WatchedConnection(psycopg.Connection[Row]):
+    """A connection that closes itself when the server is silent."""
+
+    silence_s = math.inf
+
+    def wait(self, gen: Generator[Any, Any, T], *more: Any, **options: Any) -> T:
+        try:
+            return super().wait(self._watched(gen), *more, **options)
+        except _Silence:
+            self.close()
+            raise
+
+    def _watched(self, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+        """Pass on psycopg's waits for the socket. It is resumed several times a second, with 0 if nothing is ready."""
+        try:
+            awaited, heard_s = next(steps), time.monotonic()
+            while True:
+                if is_ready := (yield awaited):
+                    heard_s = time.monotonic()
+                elif time.monotonic() - heard_s > self.silence_s:
+                    raise _Silence(f"no answer for {self.silence_s:g} s")
+                awaited = steps.send(is_ready)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+
+
+class PostgresConnection(Connection):
+    """A connection to the primary."""
+
+    raw: psycopg.Connection[Row]
+
+    def __init__(self, raw: psycopg.Connection[Row], driver: PostgresDriver, host: Mapping[str, str]) -> None:
+        self.raw, self._cursor = raw, raw.cursor()
+        self.sql = self.server_sql = _statements()
+        self._driver, self._host, self._failures = driver, host, driver.failures
+        self._is_in_transaction, self._used_s, self._sqlstate = False, 0.0, ""
+        self._socket = select.poll()
+        self._socket.register(raw.fileno(), select.POLLIN)
+
+    def configure(self, timeout_s: int) -> None:
+        """Select the schema, make commits durable, and have the server free whatever a frozen or dead client holds."""
+        settings = {
+            "search_path": _quoted(self._driver.server.schema),
+            "default_transaction_isolation": "read committed",
+            "statement_timeout": timeout_s * 1000,
+            "lock_timeout": timeout_s * 1000 * 2 // 3,
+            "idle_in_transaction_session_timeout": (timeout_s + 2) * 1000,
+            "tcp_user_timeout": (timeout_s + 2) * 1000,
+            "tcp_keepalives_idle": 5,
+            "tcp_keepalives_interval": 1,
+            # Every statement has its index. Without statistics, as after a bulk load, the planner might not use it.
+            **dict.fromkeys(("enable_seqscan", "enable_bitmapscan", "enable_sort", "jit"), "off"),
+        }
+        try:
+            self.run(_CONFIGURE, names=list(settings), values=[str(value) for value in settings.values()])
+        except BaseException:
+            self.close()
+            raise
+
+    def run(self, statement: Statement, /, **values: Any) -> list[Row]:
+        commits = statement.is_change and not self._is_in_transaction
+        rows = self._execute(statement.text, values | statement.constants or None, commits=commits)
+        self.has_changed |= statement.is_change and self._cursor.rowcount != 0
+        return rows
+
+    def run_each(self, statement: Statement, rows: Iterable[Mapping[str, Any]], /, **values: Any) -> list[Row]:
+        found = []
+        for chunk in _chunks(rows):
+            found += self.run(statement, **{name: [row[name] for row in chunk] for name in chunk[0]}, **values)
+        return found
+
+    def page(self, statement: Statement, rows_max: int, bytes_max: int, /, **values: Any) -> list[Row]:
+        return self.run(statement, rows_max=rows_max, bytes_max=max(bytes_max, 1), **values)
+
+    def has_table(self, name: str) -> bool:
+        return bool(self.run(_HAS_TABLE, name=name))
+
+    def now_ms(self, own_clock: Callable[[], int]) -> int:
+        return int(self.run(self.server_sql.now)[0][0])
+
+    def begin(self, turn: str | None) -> None:
+        """Wait in several short attempts, so that a long wait for the lock cannot be mistaken for a silent server."""
+        command = "BEGIN" if turn is None else f"BEGIN; {self._lock_command(turn)}"
+        deadline_s = time.monotonic() + connections.WAIT_S
+        while True:
+            try:
+                self._begin(command)
+                return
+            except StoreUnavailable:
+                if self._sqlstate != _LOCK_TIMEOUT or time.monotonic() >= deadline_s:
+                    raise
+            self.has_failed = False
+            self.rollback()
+
+    def begin_snapshot(self) -> None:
+        self._begin(
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = '10min'"
+        )
+
+    def take_turn(self, turn: str) -> None:
+        self._execute(self._lock_command(turn))
+
+    def keep_alive(self) -> None:
+        if time.monotonic() - self._used_s > _KEEP_ALIVE_S:
+            self._execute("SELECT 1")
+
+    def commit(self) -> None:
+        self._is_in_transaction = False
+        self._execute("COMMIT", commits=self.has_changed)
+
+    def rollback(self) -> None:
+        self._is_in_transaction = False
+        self._execute("ROLLBACK")
+
+    def is_usable(self) -> bool:
+        """Return False if the server has failed since, or has spoken unasked, as it does when it shuts down."""
+        is_idle = self.raw.pgconn.transaction_status == TransactionStatus.IDLE
+        return is_idle and self._failures == self._driver.failures and not self._socket.poll(0)
+
+    def close(self) -> None:
+        self.raw.close()
+
+    def _begin(self, command: str) -> None:
+        self.has_changed, self._is_in_transaction = False, True
+        self._execute(command)
+
+    def _lock_command(self, turn: str) -> str:
+        key = blake2b(f"{self._driver.server.schema} {turn}".encode(), digest_size=7).digest()
+        return f"SELECT pg_advisory_xact_lock({int.from_bytes(key)})"
+
+    def _execute(self, text: str, values: Mapping[str, Any] | None = None, *, commits: bool = False) -> list[Row]:
+        if self.has_failed:
+            raise StoreError(f"{self._driver.server}: an earlier statement has failed, so nothing is committed")
+        try:
+            self._cursor.execute(text, values, prepare=None if values else False)
+            self._used_s = time.monotonic()
+            return [] if self._cursor.rownumber is None else self._cursor.fetchall()
+        except psycopg.Error as error:
+            failure = self._failure(error, commits)
+        raise failure
+
+    def _failure(self, error: psycopg.Error, was_committing: bool) -> StoreError:
+        self.has_failed, self._sqlstate = True, error.sqlstate or ""
+        reason = error.diag.message_primary or " ".join(str(error).split())
+        if self._sqlstate in _BUSY:
+            return StoreUnavailable(f"{self._driver.server} is busy: {reason}")
+        if not self.raw.closed and not self._sqlstate.startswith(_GONE):
+            return StoreError(f"{self._driver.server}: {reason}")
+        self._driver.failures += 1
+        message = self._driver.note_failure(reason, self._host if isinstance(error, _Silence) else None)
+        if was_committing and self.raw.closed:
+            return CommitUnknown(f"{message}. The last change may or may not have been stored")
+        return StoreUnreachable(message)
+
+
+def _chunks(rows: Iterable[Mapping[str, Any]]) -> Iterator[list[Mapping[str, Any]]]:
+    """Divide rows so that each statement stays far below its timeout."""
+    chunk, size = [], 0
+    for row in rows:
+        chunk.append(row)
+        size += len(row.get("value", b""))
+        if len(chunk) >= _CHUNK_ROWS or size >= _CHUNK_BYTES:
+            yield chunk
+            chunk, size = [], 0
+    if chunk:
+        yield chunk
+
+
+def _quoted(name: str) -> str:
+    return '"{}"'.format(name.replace('"', '""'))

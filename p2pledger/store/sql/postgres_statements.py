@@ -1,0 +1,142 @@
+"""The statements in PostgreSQL's dialect, and those that only a server needs.
+
+Many rows travel as arrays in one statement. A pipeline of statements would not do: the server's timeouts do not run
+while it waits for the rest of one, so a client that froze there would keep its locks.
+"""
+
+from functools import cached_property
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.dialects import postgresql
+
+from p2pledger.store.sql.schema import FORMAT_TABLE
+from p2pledger.store.sql.statements import Statement, Statements, matches, number
+
+_NOW_MS = sa.cast(sa.extract("epoch", sa.func.statement_timestamp()) * sa.literal_column("1000"), sa.BigInteger)
+
+# `turn` is read before any id is drawn, so the ids of a group follow the order of commits. A seal waits for the row
+# locks in `still_open`, and a group that was sealed meanwhile is not found there.
+_APPEND = """
+WITH turn AS MATERIALIZED (
+    SELECT count(pg_advisory_xact_lock(hashtext(current_schema() || %(kind)s::text), stripe)) AS taken
+    FROM unnest(%(stripes)s::integer[]) AS stripe
+), still_open AS MATERIALIZED (
+    SELECT name FROM open_groups
+    WHERE kind = %(kind)s::text AND name = ANY (%(need_groups)s::bytea[]) AND (SELECT taken FROM turn) >= 0
+    ORDER BY name FOR KEY SHARE
+), refused AS MATERIALIZED (
+    SELECT batch FROM unnest(%(need_batches)s::integer[], %(need_groups)s::bytea[]) AS need (batch, name)
+    WHERE name NOT IN (SELECT name FROM still_open)
+), added AS (
+    INSERT INTO items (kind, group_key, value)
+    SELECT %(kind)s::text, group_key, value
+    FROM unnest(%(item_batches)s::integer[], %(item_groups)s::bytea[], %(item_values)s::bytea[])
+        WITH ORDINALITY AS item (batch, group_key, value, place)
+    WHERE batch NOT IN (SELECT batch FROM refused) AND (SELECT taken FROM turn) >= 0
+    ORDER BY place
+)
+SELECT array(SELECT batch FROM refused)
+"""
+_STATUS = """
+SELECT current_setting('server_version'),
+    (SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()),
+    current_setting('synchronous_standby_names') <> '',
+    array(
+        SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        WHERE relname = %(table)s AND nspname <> current_schema() AND has_schema_privilege(relnamespace, 'USAGE')
+        ORDER BY 1
+    )
+"""
+
+
+class PostgresStatements(Statements):
+    """The statements for a server."""
+
+    append_batches = Statement(_APPEND, is_change=True)
+    server_status = Statement(_STATUS, is_change=False, constants={"table": FORMAT_TABLE})
+
+    def __init__(self) -> None:
+        super().__init__(postgresql.psycopg.dialect(paramstyle="pyformat"))  # type: ignore[no-untyped-call]
+        self._locks, self._stores = self._tables["locks"], self._tables["stores"]
+
+    @cached_property
+    def now(self) -> Statement:
+        return self._compile(sa.select(_NOW_MS))
+
+    # Locks
+
+    @cached_property
+    def take_lock(self) -> Statement:
+        """Looking for a holder first keeps the attempts of those who wait from writing anything."""
+        locks, names = self._locks, ("kind", "name", "token")
+        is_held = sa.exists().where(matches(locks.c.kind), matches(locks.c.name), locks.c.until_ms > _NOW_MS)
+        given = [sa.cast(sa.bindparam(name), sa.Text if name == "kind" else sa.LargeBinary) for name in names]
+        row = sa.select(*given, _NOW_MS + number("for_ms")).where(~is_held)
+        insert = postgresql.insert(locks).from_select([*names, "until_ms"], row)
+        changed = {name: insert.excluded[name] for name in ("token", "until_ms")}
+        upsert = insert.on_conflict_do_update(
+            constraint=locks.primary_key, set_=changed, where=locks.c.until_ms <= _NOW_MS
+        )
+        return self._compile(upsert.returning(locks.c.until_ms))
+
+    @cached_property
+    def renew_lock(self) -> Statement:
+        update = sa.update(self._locks).where(self._is_ours).values(until_ms=_NOW_MS + number("for_ms"))
+        return self._compile(update.returning(self._locks.c.until_ms))
+
+    @cached_property
+    def fence_lock(self) -> Statement:
+        return self._compile(sa.select(self._locks.c.until_ms).where(self._is_ours).with_for_update(read=True))
+
+    @cached_property
+    def release_lock(self) -> Statement:
+        return self._compile(sa.delete(self._locks).where(self._is_ours))
+
+    @cached_property
+    def sweep_locks(self) -> Statement:
+        key = self._locks.c.kind, self._locks.c.name
+        ended = sa.select(*key).where(self._locks.c.until_ms <= _NOW_MS).with_for_update(skip_locked=True)
+        return self._compile(sa.delete(self._locks).where(sa.tuple_(*key).in_(ended)))
+
+    @property
+    def _is_ours(self) -> sa.ColumnElement[bool]:
+        return sa.and_(*(matches(self._locks.c[name]) for name in ("kind", "name", "token")))
+
+    # The stores in a schema
+
+    @cached_property
+    def store_names(self) -> Statement:
+        return self._compile(sa.select(self._stores.c.name).order_by(self._stores.c.name))
+
+    @cached_property
+    def store_fingerprint(self) -> Statement:
+        return self._compile(sa.select(self._stores.c.fingerprint).where(matches(self._stores.c.name)))
+
+    @cached_property
+    def register_store(self) -> Statement:
+        """The first fingerprint stays, and is returned."""
+        insert, known = postgresql.insert(self._stores), self._stores.c.fingerprint
+        first = {"fingerprint": sa.func.coalesce(known, insert.excluded.fingerprint)}
+        return self._compile(insert.on_conflict_do_update(index_elements=["name"], set_=first).returning(known))
+
+    def _insert(self, table: sa.Table) -> Any:
+        return postgresql.insert(table)
+
+    def _each(self, column: sa.Column[Any]) -> sa.ColumnElement[Any]:
+        return sa.func.unnest(_array_of(column))
+
+    def _among(self, column: sa.Column[Any]) -> sa.ColumnElement[bool]:
+        return column == sa.any_(_array_of(column))
+
+    def _limit_size(self, page: sa.Select[Any]) -> sa.Select[Any]:
+        rows = page.subquery()
+        size = sa.func.octet_length(list(rows.c)[-1])
+        sized = sa.select(rows, (sa.func.sum(size).over(order_by=rows.c[0]) - size).label("bytes_before")).subquery()
+        *columns, bytes_before = sized.c
+        return sa.select(*columns).where(bytes_before < number("bytes_max")).order_by(columns[0])
+
+
+def _array_of(column: sa.Column[Any]) -> sa.BindParameter[Any]:
+    element = {str: sa.Text, int: sa.BigInteger, bytes: sa.LargeBinary}[column.type.python_type]
+    return sa.bindparam(column.name, type_=postgresql.ARRAY(element))

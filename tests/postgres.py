@@ -1,0 +1,181 @@
+"""Throw-away PostgreSQL servers on loopback, with real roles and passwords. tests/system/install installs it."""
+
+import os
+import pwd
+import secrets
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from p2pledger.store.settings import Location, Server
+
+_USER = "nobody"
+"""PostgreSQL refuses to run as root."""
+_SETTINGS = "listen_addresses = '127.0.0.1'\nfsync = off\nshared_buffers = 16MB\nautovacuum = off\n"
+
+
+def wait_until(condition: Callable[[], object], what: str) -> None:
+    """Poll for a condition that another process or thread brings about."""
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.02)
+
+
+class PostgresServer:
+    """One server. Its superuser needs no password on the Unix socket; everybody else signs in over TCP."""
+
+    def __init__(self) -> None:
+        self.folder = Path(tempfile.mkdtemp(prefix="p2pledger-postgres-"))  # Only root can enter pytest's folders.
+        self._data, self._process, self._as = self.folder / "data", None, {}
+        if os.geteuid() == 0:
+            user = pwd.getpwnam(_USER)
+            self._as = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+            os.chown(self.folder, user.pw_uid, user.pw_gid)
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            self.port = probe.getsockname()[1]
+
+    @staticmethod
+    @contextmanager
+    def create() -> Iterator["PostgresServer"]:
+        """Run a new, empty server."""
+        with PostgresServer()._cleaned_up() as server:
+            options = "--auth-local=trust --auth-host=scram-sha-256 --no-sync --no-locale -E UTF8 -U postgres"
+            server._run("initdb", *options.split(), server._data)
+            with (server._data / "postgresql.conf").open("a") as settings:
+                settings.write(_SETTINGS)
+            server.start()
+            yield server
+
+    @contextmanager
+    def standby(self) -> Iterator["PostgresServer"]:
+        """Run a standby, which this server waits for before it confirms a commit."""
+        with PostgresServer()._cleaned_up() as standby:
+            source = ("-h", self.folder, "-p", self.port, "-U", "postgres")
+            standby._run("pg_basebackup", *source, "-R", "--no-sync", "--checkpoint=fast", "-D", standby._data)
+            standby.start()
+            self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
+            self.sql("SELECT pg_reload_conf()")
+            wait_until(lambda: self.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"), "the standby")
+            yield standby
+
+    def start(self) -> None:
+        """Start the server, also after `stop`, and wait until it answers."""
+        import psycopg
+
+        def answers() -> bool:
+            assert self._process.poll() is None, (self.folder / "log").read_text()
+            with suppress(psycopg.OperationalError):
+                return bool(self.sql("SELECT 1"))
+            return False
+
+        command = [_program("postgres"), "-D", self._data, "-p", str(self.port), "-k", self.folder]
+        with (self.folder / "log").open("ab") as log:
+            self._process = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log, **self._as)
+        wait_until(answers, "PostgreSQL")
+
+    def stop(self) -> None:
+        """Stop the server at once, as in a crash."""
+        if self._process is not None and self._process.poll() is None:
+            self.thaw()
+            self._process.send_signal(signal.SIGQUIT)
+            self._process.wait(60)
+
+    def freeze(self) -> None:
+        """Stop all the server's processes. Its connections stay open, and the kernel accepts new ones."""
+        self._signal_all(signal.SIGSTOP)
+
+    def thaw(self) -> None:
+        self._signal_all(signal.SIGCONT)
+
+    def promote(self) -> None:
+        """Make this standby a primary."""
+        assert self.sql("SELECT pg_promote()") == [(True,)]
+
+    def sql(self, text: str, *values: object) -> list[tuple]:
+        """Run a statement as the superuser."""
+        with self.connect() as connection:
+            cursor = connection.execute(text, values or None)
+            return cursor.fetchall() if cursor.description else []
+
+    def connect(self):
+        """Open a connection of the superuser."""
+        import psycopg
+
+        return psycopg.connect(host=str(self.folder), port=self.port, user="postgres", autocommit=True)
+
+    def new_schema(self, name: str = "") -> Server:
+        """Create a role, and an empty schema of the same name that it owns, as an operator does."""
+        name, password = name or f"test_{secrets.token_hex(6)}", secrets.token_hex(16)
+        self.sql(f"CREATE ROLE {name} LOGIN PASSWORD '{password}'; CREATE SCHEMA {name} AUTHORIZATION {name}")
+        (file := self.folder / f"{name}.password").write_text(f"{password}\n")
+        return Server(f"postgresql://{name}@127.0.0.1:{self.port}/postgres", name, file, timeout_s=60)
+
+    def new_store(self, name: str = "") -> Server:
+        """Create a role and its schema, with the tables."""
+        from p2pledger.store import admin
+
+        server = self.new_schema(name)
+        admin.upgrade(Location(Path("unused"), server))
+        return server
+
+    def _signal_all(self, number: int) -> None:
+        self._process.send_signal(number)
+        for status in Path("/proc").glob("[0-9]*/stat"):  # Each child has a process group of its own.
+            with suppress(OSError):
+                if int(status.read_text().rpartition(")")[2].split()[1]) == self._process.pid:
+                    os.kill(int(status.parent.name), number)
+
+    def _run(self, program: str, *arguments: object) -> None:
+        command = [_program(program), *map(str, arguments)]
+        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False, **self._as)
+        assert done.returncode == 0, done.stderr
+
+    @contextmanager
+    def _cleaned_up(self) -> Iterator["PostgresServer"]:
+        try:
+            yield self
+        finally:
+            self.stop()
+            shutil.rmtree(self.folder)
+
+
+def settings_of(server: Server) -> dict[str, str]:
+    """Return the values for `[store]` in a home's or a gateway's settings."""
+    return {"url": server.url, "schema": server.schema, "password_file": str(server.password_file)}
+
+
+def environment_of(server: Server) -> dict[str, str]:
+    """Return the variables that put a home's stores on a server."""
+    return {f"P2PLEDGER_STORE__{name.upper()}": value for name, value in settings_of(server).items()}
+
+
+def redirect_stores(postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Put every store that this process would open as a file on the server, with one schema for each folder."""
+    from p2pledger.store.store import Store
+
+    schemas, open_store = {}, Store.__init__
+
+    def open_on_server(self, location, *arguments, **options):
+        if location.server is None:
+            folder = location.file.absolute().parent
+            schemas[folder] = schemas.get(folder) or postgres.new_store()
+            location = replace(location, server=schemas[folder])
+        open_store(self, location, *arguments, **options)
+
+    monkeypatch.setattr(Store, "__init__", open_on_server)
+
+
+def _program(name: str) -> Path:
+    found = sorted(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"), key=lambda path: float(path.parts[-3]))
+    assert found, "PostgreSQL is not installed; run tests/system/install as root"
+    return found[-1]
