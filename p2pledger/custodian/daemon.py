@@ -5,6 +5,7 @@ with the node's keys. It checks with its own node before serving anything to a r
 """
 
 import json
+import math
 import os
 import re
 import signal
@@ -102,7 +103,7 @@ def own_vault(home: Home, custodian: Custodian, progress: Progress = silent, pat
 
     `progress` and `patience_s` apply to a lookup that finds many batches to index; see `IndexSettings`.
     """
-    index = IndexSettings(Tables(home.layout.office_tables, custodian), progress, patience_s)
+    index = IndexSettings(open_tables(home, custodian), progress, patience_s)
     return Vault(own_store(home), custodian.box, home.layout.charts, home.layout.withheld, index=index)
 
 

@@ -27,7 +27,7 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 CHART_LOCK = "ingest"
-"""The kind of `ServiceLocks` that is held for a pid from labelling until commit, so that no two arrivals miss each
+"""The kind of lock that is held for a pid from labelling until commit, so that no two arrivals miss each
 other.
 """
 

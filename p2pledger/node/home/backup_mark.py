@@ -1,8 +1,8 @@
 """Mark the custodian service's database in a backup as a copy, so that the service notices when it is restored.
 
 The mark is inside the file, so it comes back however the file does. It is a table of its own, which earlier releases
-ignore, and it is not encrypted, because a backup can be made without the organisation's keys. The node marks
-files too, so this uses SQLite directly and works on a file of any format. `store/restores.py` reads the marks.
+ignore, and it is not encrypted, because a backup can be made without the organisation's keys. The node marks files
+too, so this uses SQLite directly and works on a file of any format. `store/restores.py` reads the marks.
 """
 
 import sqlite3
