@@ -18,6 +18,7 @@ from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_always
 from p2pledger.gateway.health import ops_app
+from p2pledger.gateway.old_files import import_old_files
 from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_gateway
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
@@ -48,6 +49,7 @@ async def run(
     """Serve until SIGTERM, and then finish the requests in progress. `task_status` gets the FHIR interface's URLs."""
     config, stopping = setup.config, trio.Event()
     async with open_gateway(setup) as running, trio.open_nursery() as nursery:
+        await trio.to_thread.run_sync(import_old_files, setup.folder, running.store, setup.staff_keys())
         app, ops = public_app(setup, running, workers), ops_app(running, workers)
         reports = LateReports(
             running.directory, setup.staff_keys(), running.decisions, running.journal, config.tokens.issuer

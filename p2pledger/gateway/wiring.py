@@ -250,6 +250,7 @@ class RunningGateway:
     """Set once the gateway has tried to register its own key, which it does in the background."""
     lease_closer: LeaseCloser = field(kw_only=True)
     check_s: float = field(kw_only=True)
+    store: Store = field(kw_only=True)
 
     @property
     def details(self) -> DetailQueue:
@@ -269,12 +270,13 @@ class _Parts:
     links: FailoverLinks
     http: httpx2.AsyncClient
     upstream: Upstream | None
+    store: Store
 
 
 @asynccontextmanager
 async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
-    config = setup.config
+    config, store = setup.config, setup.open_store()
     staff_keys, policy, journal = setup.staff_keys(), setup.labelling_policy(), Journal(setup.journal_folder)
     own = staff_keys.of("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
@@ -296,7 +298,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         decisions, sessions, leases = _access_parts(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
         nursery.start_soon(_register_gateway_key, directory, staff_keys, closer.keeper, tried)
-        parts = _Parts(directory, decisions, sessions, leases, details, links, http, upstream)
+        parts = _Parts(directory, decisions, sessions, leases, details, links, http, upstream, store)
         own_records, writes, extra_routes = _overlay(setup, parts, policy) or _vault(setup, parts)
         exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
         sender = _subscription_sender(setup, directory, http)
@@ -325,7 +327,9 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
-            yield RunningGateway(*running, patient, tried, lease_closer=closer, check_s=config.limits.check_s)
+            yield RunningGateway(
+                *running, patient, tried, lease_closer=closer, check_s=config.limits.check_s, store=store
+            )
         nursery.cancel_scope.cancel()
 
 
