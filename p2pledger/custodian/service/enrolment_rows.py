@@ -138,12 +138,23 @@ class EnrolmentRows:
             for entry in entries:
                 self._bind_lost(system, entry)
         is_held = self.hold.is_held()
+        self._read_ahead(system, entries)
         allowed = (one for one in entries if not is_held or self._admitted(system, one) is not None)
         new = {entry.id for entry in allowed if self._bind(system, entry)}
         # A link by identifier is followed last, when it is known how many of these records have that identifier.
         ordered = sorted(entries, key=lambda one: bool(detailed_entry(one).linked))
         problems = {entry: self._follow(system, entry) for entry in ordered}
         return [self.describe(system, entry, problems[entry], is_new=entry.id in new) for entry in entries]
+
+    def _read_ahead(self, system: str, entries: Sequence[PatientEntry]) -> None:
+        """Fetch the rows that enrolling a new patient reads. One by one, each would be a round trip to a server."""
+        people: dict[bytes, Demographics] = {
+            self._derived("patient", (system, one.id)): _person_in(one) for one in entries
+        }
+        self.index.read_ahead((name for one in entries for name in ((system, one.id), *one.identifiers)), people)
+        self.details.read_ahead(people)
+        self.merges.with_duplicates([*people])
+        self.rows.get_many(COPIED, people)
 
     def describe(self, system: str, entry: PatientEntry, problem: str = "", *, is_new: bool = False) -> EnrolledPatient:
         """Describe a patient whom `enrol` has seen."""

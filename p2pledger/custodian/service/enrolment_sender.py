@@ -155,7 +155,10 @@ class EnrolmentSender:
 
         def unsent() -> list[Duplicate]:
             with self.tables.reading() as rows:
-                return [*{pair.key: pair for pid in pids for pair in MergeRows(rows).unsent(pid)}.values()]
+                merges = MergeRows(rows)
+                return [
+                    *{pair.key: pair for pid in merges.with_duplicates(pids) for pair in merges.unsent(pid)}.values()
+                ]
 
         if self.has_enrolment:
             await self._send_merges(await trio.to_thread.run_sync(unsent))

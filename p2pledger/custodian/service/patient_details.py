@@ -4,7 +4,7 @@ Names and dates never join two records. They keep two apart, and let a clerk com
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from unicodedata import normalize
 
@@ -86,6 +86,11 @@ class DetailRows:
         """Return what is known about a patient."""
         data = self.rows.get(TABLE, pid)
         return Demographics() if data is None else decode(Demographics, data, ROW_BYTES_MAX)
+
+    def read_ahead(self, people: Mapping[bytes, Demographics]) -> None:
+        """Fetch what `update` reads for these patients at once, for later calls in the same transaction."""
+        self.rows.get_many(TABLE, people)
+        self.rows.get_many(BY_NAME, map(_key, people.values()))
 
     def are_current(self, pid: bytes, person: Demographics) -> bool:
         """Return whether `update` would change nothing."""

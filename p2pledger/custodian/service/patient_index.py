@@ -78,6 +78,11 @@ class IndexRows:
                 return decode(Person, row, 64)
         return None
 
+    def read_ahead(self, identifiers: Iterable[Identifier], pids: Iterable[bytes]) -> None:
+        """Fetch the rows of these identifiers and patients at once, for later calls in the same transaction."""
+        self.rows.get_many(TABLE, (encode((one, value)) for system, value in identifiers for one in _spellings(system)))
+        self.rows.get_many(NAMES, pids)
+
     def identifiers(self, pid: bytes) -> list[Identifier]:
         """Return a patient's identifiers, oldest first, without those that have since been given to somebody else."""
         return [name for name in self._names(pid) if (person := self.find(name)) is not None and person.pid == pid]

@@ -4,7 +4,7 @@ Two records are merged if a clerk or an admission message says so, or if a `Pati
 explicit decision overrides the links, so that a link which nobody has removed yet cannot undo a separation.
 """
 
-from collections.abc import Collection, Iterator, Set
+from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -60,6 +60,10 @@ class MergeRows:
         for member in found:
             found += [other for other in self.neighbours(member) if other not in found]
         return found[1:]
+
+    def with_duplicates(self, pids: Sequence[bytes]) -> list[bytes]:
+        """Return those of these patients who have ever been paired with another, reading all their rows at once."""
+        return [*self.rows.get_many(TABLE, pids)]
 
     def unconfirmed_group(self, pid: bytes) -> list[bytes]:
         """Return `group` while the chain has yet to confirm a change to it, and otherwise an empty list."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.service.admissions import Admissions
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Rows, Tables
 from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.service.identifier_import import ImportResult, import_identifiers
 from p2pledger.custodian.service.patient_details import PatientRecord
@@ -155,3 +155,20 @@ def test_a_table_names_each_patient_once_in_a_system() -> None:
     assert {name: one.custodian[:1] for name, one in read.items()} == {(SERVER, "p1"): b"t", (MRN, "007"): b"o"}
     with pytest.raises(InvalidInput, match="line 4: line 3 gives"):
         read_people(f"{rows}{MRN},8,{'ab' * 16},\n", b"o" * 16, {"Tal": b"t" * 16})
+
+
+def test_a_batch_of_new_patients_takes_no_more_queries_than_one(patients: EnrolmentRows, monkeypatch) -> None:
+    """On a server, each query is a round trip under the write lock."""
+    see(patients, "first", "0")
+    queries = []
+    for method in ("get", "get_many"):
+        read = getattr(Rows, method)
+        monkeypatch.setattr(Rows, method, lambda *given, read=read: (queries.append(given), read(*given))[1])
+
+    def counted(numbers: range) -> int:
+        queries.clear()
+        entries = [DetailedEntry(f"p{n}", ((MRN, str(n)),), name=f"Name{n}", born="1970-01-01") for n in numbers]
+        assert all(one.is_new for one in patients.enrol(SERVER, entries))
+        return len(queries)
+
+    assert counted(range(1, 2)) == counted(range(2, 30)) > 0
