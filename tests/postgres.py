@@ -43,6 +43,7 @@ class PostgresServer:
             os.chown(self.folder, user.pw_uid, user.pw_gid)
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self.port = probe.getsockname()[1]
+        self._address = ("-h", self.folder, "-p", self.port, "-U", "postgres")
 
     @staticmethod
     @contextmanager
@@ -60,11 +61,9 @@ class PostgresServer:
     def standby(self) -> Iterator["PostgresServer"]:
         """Run a standby, which this server waits for before it confirms a commit."""
         with PostgresServer()._cleaned_up() as standby:
-            source = ("-h", self.folder, "-p", self.port, "-U", "postgres")
-            standby._run("pg_basebackup", *source, "-R", "--no-sync", "--checkpoint=fast", "-D", standby._data)
+            standby._run("pg_basebackup", *self._address, "-R", "--no-sync", "--checkpoint=fast", "-D", standby._data)
             standby.start()
-            self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
-            self.sql("SELECT pg_reload_conf()")
+            self.configure(synchronous_standby_names="*")
             wait_until(lambda: self.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"), "the standby")
             yield standby
 
@@ -106,6 +105,23 @@ class PostgresServer:
         with self.connect() as connection:
             cursor = connection.execute(text, values or None)
             return cursor.fetchall() if cursor.description else []
+
+    def dump(self, schema: str) -> Path:
+        """Back up a schema with pg_dump."""
+        file = self.folder / f"{secrets.token_hex(6)}.dump"
+        self._run("pg_dump", *self._address, "--format=custom", "--schema", schema, "--file", file, "postgres")
+        return file
+
+    def restore(self, dump: Path) -> None:
+        """Replace a schema with its dump."""
+        self._run("pg_restore", *self._address, "--clean", "--exit-on-error", "--dbname=postgres", dump)
+
+    def configure(self, **settings: str) -> None:
+        """Change settings, and wait until new connections have them."""
+        for name, value in settings.items():
+            self.sql(f"ALTER SYSTEM SET {name} = '{value}'")
+        self.sql("SELECT pg_reload_conf()")
+        wait_until(lambda: all(self.sql(f"SHOW {name}") == [(settings[name],)] for name in settings), "the settings")
 
     def connect(self):
         """Open a connection of the superuser."""

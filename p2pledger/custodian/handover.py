@@ -8,12 +8,12 @@ A handover file is a mark, a random key that is sealed to the successor's box ke
 """
 
 import os
+import re
 import secrets
 import shutil
-import sqlite3
 import tarfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
@@ -25,14 +25,18 @@ from p2pledger.custodian.daemon import committed_roots, own_store
 from p2pledger.custodian.encrypted_stream import DecryptingReader, EncryptingWriter
 from p2pledger.node.genesis.ceremony import card_from_json, init_machine, install_genesis
 from p2pledger.node.home.home import Home, Layout, read_text, write_new
+from p2pledger.node.home.service_stores import service_stores
 from p2pledger.node.maintenance.resync import Progress
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, StoreError
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.storage.address_book import update_address_book
 from p2pledger.storage.files import make_folder, sync_folder
+from p2pledger.store.copies import copy_to_file
 from p2pledger.vault.objects import OBJECT_BYTES_MAX, DirectoryStore
 
-_MARK = b"p2pl/handover/1\n"
+_FORMAT = 2
+"""Format 1 has the same layout. But its readers would overlook what is now in the database instead of in files."""
+_MARK = b"p2pl/handover/%d\n"
 _SEALED_KEY_BYTES = 80
 _KEYS = ("account.key", "account.now", "box.key")
 _FOLDERS = ("labels", "emergency", "erasures", "guardian-cards", "vitals")
@@ -50,17 +54,21 @@ class _FileKey:
 
 
 def write_handover(home: Home, successor_box: bytes, target: Path, progress: Progress) -> int:
-    """Write a handover file and return the number of records in it. Raises InvalidInput, ProofError or StoreError."""
+    """Write a handover file and return the number of records in it.
+
+    Raises InvalidInput, ConfigError, ProofError or StoreError.
+    """
     if target.exists():
         raise InvalidInput(f"{target} already exists and is not overwritten")
     partial = target.with_name(f"{target.name}.partial")
     key = _FileKey(target, home.founding.chain[:16], secrets.token_bytes(32))
     try:
         with partial.open("wb") as file:
-            file.write(_MARK + crypto_box_seal(key.key, successor_box))
+            file.write(_MARK % _FORMAT + crypto_box_seal(key.key, successor_box))
             stream = EncryptingWriter(file, key)
             with tarfile.open(fileobj=stream, mode="w|", dereference=True) as tar:  # type: ignore[call-overload]
                 _add_files(tar, home.layout)
+                _add_database(tar, home, progress)
                 records = _add_vault(tar, home, progress)
             stream.finish()
             file.flush()
@@ -68,7 +76,7 @@ def write_handover(home: Home, successor_box: bytes, target: Path, progress: Pro
         partial.rename(target)
     except Rejected as error:
         raise ProofError(f"the vault is incomplete: {error.detail}. Run 'p2pledger vault repair --restore'") from error
-    except (OSError, sqlite3.Error) as error:
+    except OSError as error:
         raise StoreError(f"{target} cannot be written: {error}") from error
     finally:
         partial.unlink(missing_ok=True)
@@ -82,11 +90,14 @@ def _add_files(tar: tarfile.TarFile, layout: Layout) -> None:
     for folder in _FOLDERS:
         for path in filter(Path.is_file, sorted((layout.root / folder).rglob("*"))):
             tar.add(path, str(path.relative_to(layout.root)))
-    if layout.office_tables.exists():
-        with TemporaryDirectory(dir=layout.root) as scratch:
-            path = Path(scratch) / layout.office_tables.name
-            with closing(sqlite3.connect(layout.office_tables)) as live, closing(sqlite3.connect(path)) as copy:
-                live.backup(copy)
+
+
+def _add_database(tar: tarfile.TarFile, home: Home, progress: Progress) -> None:
+    """Add the custodian service's database as a file, also if it is on a server."""
+    database = service_stores(home).checked().main
+    if database.exists():
+        with TemporaryDirectory(dir=home.layout.root) as scratch:
+            copy_to_file(database, path := Path(scratch) / database.file.name, progress)
             tar.add(path, path.name)
 
 
@@ -130,8 +141,12 @@ def taking_over(source: Path, successor: Home, root: Path, settings: str, progre
 def _unpack(source: Path, successor: Home, layout: Layout, progress: Progress) -> None:
     store, size, box = DirectoryStore(layout.vault), source.stat().st_size, successor.office().box
     with source.open("rb") as file:
-        if file.read(len(_MARK)) != _MARK:
+        if (mark := re.fullmatch(rb"p2pl/handover/([1-9]\d*)\n", file.readline(32))) is None:
             raise InvalidInput(f"{source} was not written by 'p2pledger member hand-over'")
+        if int(mark[1]) > _FORMAT:
+            raise InvalidInput(
+                f"{source} has format {int(mark[1])}, which this release does not know. Install a newer one"
+            )
         try:
             key = _FileKey(source, successor.founding.chain[:16], box.open(file.read(_SEALED_KEY_BYTES)))
         except InvalidInput as error:

@@ -1,8 +1,8 @@
 """Back up and restore a whole member: its node, its vault, its archives and its gateways.
 
     <folder>/<time>/home/        a verified copy of the home (`node/home/backup.py`), one for each backup
-    <folder>/<time>/gateways/    the gateways' folders
-    <folder>/<time>/verdict.json what the backup lacked when it was made, if anything. Release 0.3.0 wrote none
+    <folder>/<time>/gateways/    the gateways' folders, each with its store as a file
+    <folder>/<time>/verdict.json the backup's format, and what it lacked when it was made (`backup_verdict.py`)
     <folder>/vault/              encrypted vault backups (`backup.py`)
     <folder>/archives/           archived blocks. They never change, so all backups share them
     <folder>/keys/               the vault backups' keys, unless the operator keeps them elsewhere
@@ -14,17 +14,15 @@ whichever copy of the home it uses.
 
 import re
 import shutil
-import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-import msgspec
-
 from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated_keys, vault_problems
+from p2pledger.custodian.backup_verdict import Verdict, require_databases, verdict_of, write_verdict
 from p2pledger.custodian.daemon import own_store
 from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.backup import copy_home
@@ -35,39 +33,26 @@ from p2pledger.node.maintenance.resync import Progress
 from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 from p2pledger.records.vault import Vault
 from p2pledger.storage.environment import sync
-from p2pledger.storage.files import create_private, make_folder
+from p2pledger.storage.files import make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.store.copies import copy_to_file, require_reachable
+from p2pledger.store.files import SIDE_FILES, copy_file
+from p2pledger.store.folder import StoreFolder
+from p2pledger.store.marker import MARKER
+from p2pledger.store.restores import RevisionFile
+from p2pledger.store.settings import Location
 from p2pledger.vault.objects import DirectoryStore
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
-_VERDICT = "verdict.json"
-_NOT_FROM_GATEWAYS = ("exports", "*.db-journal", "*.db-wal", "*.db-shm")
+_NOT_FROM_GATEWAYS = ("exports", *(f"*.db{suffix}" for suffix in SIDE_FILES))
 """Bulk exports hold records, which an erasure could not reach in a backup. SQLite's side files are temporary."""
-
-
-class Verdict(msgspec.Struct, frozen=True):
-    """What was found when a backup was verified."""
-
-    problems: tuple[str, ...]
-    """Why it would not restore a working member. A backup without any is complete."""
-    vault_set: str
-    """The id of the vault backup that was made with it."""
-    lacks_records: bool
 
 
 def made_ms(backup: Path) -> int:
     """Return when a backup was begun."""
     return int(datetime.strptime(backup.name, _TIME).replace(tzinfo=UTC).timestamp() * 1000)
-
-
-def verdict_of(backup: Path) -> Verdict | None:
-    """Return a backup's verdict, or None if it has none that can be read."""
-    try:
-        return msgspec.json.decode((backup / _VERDICT).read_bytes(), type=Verdict)
-    except (OSError, msgspec.MsgspecError):
-        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,12 +100,14 @@ class MemberBackup:
     missing_lines: int = 0
     problems: tuple[str, ...] = ()
     """Why the backup would not restore a working member."""
+    databases: tuple[Location, ...] = ()
+    """Where its databases were copied from."""
 
 
 def back_up(
     home: Home,
     target: BackupFolder,
-    gateways: Sequence[Path],
+    gateways: Sequence[StoreFolder],
     now_ms: int,
     pace: Callable[[int], None],
     progress: Progress,
@@ -130,13 +117,18 @@ def back_up(
     A backup with problems is kept too, because it is better than none.
     Raises InvalidInput, ConfigError or StoreError.
     """
-    _check_target(home, target, gateways)
+    _check_target(home, target, [one.root for one in gateways])
+    for gateway in gateways:
+        require_reachable(gateway.checked().main)
     folder = target.root / datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_TIME)
     make_folder(target.root)
     with exclusive_lock(target.root / "lock", "another backup is being written"), _completed(folder) as partial:
         copy = copy_home(home, partial / "home", pace, progress)
+        databases = {} if copy.database is None else {f"home/{copy.database.file.name}": copy.database}
         for gateway in gateways:
-            _copy_folder(gateway, partial / "gateways" / gateway.name, _NOT_FROM_GATEWAYS)
+            place = f"gateways/{gateway.root.name}"
+            _copy_gateway(gateway, partial / place, BackupMark(copy.proven.height, now_ms), progress)
+            databases |= {f"{place}/{gateway.main.file.name}": gateway.main} if gateway.main.exists() else {}
         if home.archives is not None and home.archives.is_dir():
             _copy_new_archives(home.archives, target.root / "archives")
         progress("copying the vault", 0, 1)
@@ -147,12 +139,23 @@ def back_up(
         saved = load_copy(copy.folder, home.layout.organisation_keys)
         vault = None if home.organisation_keys is None else Vault(store, home.organisation_keys.box)
         records = list(vault_problems(saved, vault, names))
-        verdict = Verdict((*home_problems(saved, copy.proven), *records), vault_set.set_id.hex(), bool(records))
-        create_private(partial / _VERDICT, msgspec.json.encode(verdict))
-    note_backup(home.layout, LastBackup("member", str(folder), key_hashes(folder / "home"), verdict.problems))
-    return MemberBackup(
-        folder, copy.proven.height, len(vault_set.manifests), copy.proven.missing_lines, verdict.problems
-    )
+        problems = (*home_problems(saved, copy.proven), *records)
+        servers = {name: str(one.server) for name, one in databases.items() if one.server}
+        write_verdict(partial, Verdict(problems, vault_set.set_id.hex(), bool(records), servers=servers))
+    note_backup(home.layout, LastBackup("member", str(folder), key_hashes(folder / "home"), problems))
+    height, missing_lines = copy.proven.height, copy.proven.missing_lines
+    return MemberBackup(folder, height, len(vault_set.manifests), missing_lines, problems, (*databases.values(),))
+
+
+def _copy_gateway(gateway: StoreFolder, target: Path, mark: BackupMark, progress: Progress) -> None:
+    """Copy a gateway's folder. Its store comes last, because the gateway moves things there from its other files."""
+    main = gateway.main
+    own = (MARKER, RevisionFile(main).path.name, main.file.name, f"{main.file.name}.*")
+    _copy_folder(gateway.root, target, (*_NOT_FROM_GATEWAYS, *own), _copy_live_file)
+    if main.exists():
+        copy_to_file(main, target / main.file.name, progress)
+        mark_as_copy(target / main.file.name, mark)
+        sync(target)
 
 
 def keep_newest(home: Home, target: BackupFolder, count: int) -> None:
@@ -187,6 +190,7 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
     backup, sets = source.chosen(name), source.vault_sets()
     if root.exists() and any(root.iterdir()):
         raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten")
+    require_databases(backup)
     with _emptied_on_failure(root):
         progress("copying the home", 0, 1)
         _copy_folder(backup / "home", root)
@@ -247,7 +251,16 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
         shutil.rmtree(root / "vault")  # An erasure would not look for records here.
     if (root / "gateways").is_dir():
         steps.append(f"Move the folders in {root / 'gateways'} to the gateways' machines.")
-    return steps
+    return [*steps, *(_server_step(name, server) for name, server in (verdict.servers if verdict else {}).items())]
+
+
+def _server_step(name: str, server: str) -> str:
+    option = " --gateway FOLDER" if name.startswith("gateways/") else ""
+    return (
+        f"{name.removeprefix('home/')} is a copy of {server}, which was not touched. Set store.url as before. If that "
+        f"database has survived, run 'p2pledger store join{option}' to keep its newer data. If not, run 'p2pledger "
+        f"store move{option}' to put the copy into an empty schema."
+    )
 
 
 def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) -> None:
@@ -259,6 +272,8 @@ def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) ->
     for folder in (home.layout.root, *gateways):
         if any(place.resolve().is_relative_to(folder.resolve()) for place in (target.root, target.keys)):
             raise InvalidInput(f"a backup inside {folder} would be lost with it; choose a folder on another disk")
+    for backup in target.backups():
+        verdict_of(backup)  # This release must not delete what belongs to a backup of a newer format.
     for backup in target.backups()[-1:]:
         file = backup / "home" / "card.json"
         card = card_from_json(read_text(file), str(file)).card
@@ -293,33 +308,30 @@ def _emptied_on_failure(folder: Path) -> Iterator[None]:
     except BaseException as error:
         for path in folder.glob("*"):
             shutil.rmtree(path) if path.is_dir() else path.unlink()
-        if isinstance(error, OSError | sqlite3.Error):
+        if isinstance(error, OSError):
             raise StoreError(f"{folder} cannot be written: {error}") from error
         raise
 
 
-def _copy_folder(source: Path, target: Path, ignored: Sequence[str] = ()) -> None:
-    """Copy a folder durably. Its owner may be adding and removing files, and writing to its databases."""
+def _copy_folder(
+    source: Path, target: Path, ignored: Sequence[str] = (), copy: Callable[[Path, Path], object] = shutil.copy2
+) -> None:
+    """Copy a folder durably. Its owner may be adding and removing files."""
     make_folder(target)
     for path in source.iterdir():
         if any(path.match(pattern) for pattern in ignored):
             continue
         if path.is_dir():
-            _copy_folder(path, target / path.name, ignored)
+            _copy_folder(path, target / path.name, ignored, copy)
         elif path.is_file():
             with suppress(FileNotFoundError):
-                _copy_file(path, target / path.name)
+                copy(path, target / path.name)
+                sync(target / path.name)
     sync(target)
 
 
-def _copy_file(source: Path, target: Path) -> None:
-    if source.suffix == ".db":
-        with closing(sqlite3.connect(source)) as live, closing(sqlite3.connect(target)) as copy:
-            live.backup(copy)
-        shutil.copymode(source, target)
-    else:
-        shutil.copy2(source, target)
-    sync(target)
+def _copy_live_file(source: Path, target: Path) -> None:
+    (copy_file if source.suffix == ".db" else shutil.copy2)(source, target)
 
 
 def _copy_new_archives(source: Path, target: Path) -> None:
@@ -327,7 +339,8 @@ def _copy_new_archives(source: Path, target: Path) -> None:
     try:
         for path in source.glob("blocks-*.archive"):
             if not (target / path.name).exists():
-                _copy_file(path, target / "copying")
+                shutil.copy2(path, target / "copying")
+                sync(target / "copying")
                 (target / "copying").rename(target / path.name)
         sync(target)
     except OSError as error:

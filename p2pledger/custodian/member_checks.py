@@ -10,6 +10,7 @@ from p2pledger.custodian.record_checks import check_records
 from p2pledger.custodian.release_checks import check_release
 from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
+from p2pledger.custodian.store_checks import check_store
 from p2pledger.node.home.home import Home
 
 MemberCheck = Callable[[Home, LedgerClient | None, int], Awaitable[Checkup]]
@@ -19,6 +20,7 @@ organisation's keys. A check limits its own waiting, and reports its failures in
 
 CHECKS: tuple[MemberCheck, ...] = (
     check_shares,
+    check_store,
     check_records,
     check_restore,
     check_release,

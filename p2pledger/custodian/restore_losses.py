@@ -27,7 +27,7 @@ from p2pledger.custodian.restore_comparison import (
     restores_of,
 )
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, office_location, open_tables
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, open_tables
 from p2pledger.custodian.service.enrolment_hold import missing_patients
 from p2pledger.custodian.service.patient_index import NAMES
 from p2pledger.custodian.service.staff import TABLE as STAFF
@@ -38,6 +38,7 @@ from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, load_all
 from p2pledger.health.identity.directory import Identity
 from p2pledger.node.home.home import Home, replace_file
+from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 from p2pledger.state.view import StateView
@@ -218,7 +219,7 @@ def _lost_departures(tables: Tables, file: Path, identities: Sequence[Identity],
 async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:
     """Report the losses of a restore to `doctor`."""
     health = Checkup(home.card.name)
-    if home.organisation_keys is None or not office_location(home).exists():
+    if home.organisation_keys is None or not service_stores(home).main.exists():
         return health
     try:
         tables = tables_of(home)

@@ -1,5 +1,6 @@
 """The gateway's settings, read from `gateway.toml` in its folder. Paths in the file are relative to that folder."""
 
+import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -23,6 +24,9 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.store.settings import StoreSection
 
 FILE = "gateway.toml"
+_STORE_VARIABLES = "P2PLEDGER_GATEWAY_STORE_"
+"""Their names differ from a home's, so that a gateway can never pick up the custodian's role."""
+STORE_PASSWORD = f"{_STORE_VARIABLES}PASSWORD"
 WORKERS_MAX = 8
 """A node accepts 16 sessions of one key, and an organisation should be able to run two gateways."""
 OWN_VAULT = "vault"
@@ -311,8 +315,43 @@ class GatewayConfig(_Section, frozen=True):
 def load_config(folder: Path, overrides: Mapping[str, str] | None = None) -> GatewayConfig:
     """Load the settings in a gateway's folder, and apply `overrides`, which are values by dotted name.
 
-    Raises ConfigError with the setting, its value and the rule.
+    Raises ConfigError with the setting, its value and the rule. The environment overrides `[store]` in the file.
     """
+    path = folder / FILE
+    settings = _read_settings(folder)
+    _apply_store_variables(settings)
+    for name, text in (overrides or {}).items():
+        put_setting(settings, name.split("."), parse_value(text))
+    return validate_config(settings, f"{path} with --set" if overrides else str(path))
+
+
+def load_store_settings(folder: Path) -> StoreSection:
+    """Load only `[store]`, so that a gateway whose other settings are broken can be backed up. Raises ConfigError."""
+    try:
+        settings = _read_settings(folder)
+    except ConfigError:  # If the folder has used a server, `StoreFolder.checked` misses the URL and refuses.
+        settings = {}
+    _apply_store_variables(settings)
+    try:
+        return msgspec.convert(settings.get("store", {}), StoreSection)
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"{folder / FILE}: store: {error}") from error
+
+
+def _apply_store_variables(settings: dict[str, Any]) -> None:
+    kinds = {_STORE_VARIABLES + one.name.upper(): one for one in msgspec.structs.fields(StoreSection)}
+    for variable, text in os.environ.items():
+        if variable in kinds:
+            try:
+                value = msgspec.convert(text, kinds[variable].type, strict=False)
+            except msgspec.ValidationError as error:
+                raise ConfigError(f"{variable}: {error}") from error
+            put_setting(settings, ["store", kinds[variable].name], value)
+        elif variable.startswith(_STORE_VARIABLES) and variable != STORE_PASSWORD:
+            raise ConfigError(f"{variable} is not a known variable; there are {', '.join([*kinds, STORE_PASSWORD])}")
+
+
+def _read_settings(folder: Path) -> dict[str, Any]:
     path = folder / FILE
     try:
         data = read_bounded(path, CONFIG_BYTES_MAX)
@@ -320,10 +359,7 @@ def load_config(folder: Path, overrides: Mapping[str, str] | None = None) -> Gat
         raise ConfigError(f"{path} does not exist; create it with 'p2pledger gateway init {folder}'") from error
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
-    settings = read_toml(data, str(path))
-    for name, text in (overrides or {}).items():
-        put_setting(settings, name.split("."), parse_value(text))
-    return validate_config(settings, f"{path} with --set" if overrides else str(path))
+    return read_toml(data, str(path))
 
 
 def parse_value(text: str) -> Any:

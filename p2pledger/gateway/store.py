@@ -5,12 +5,18 @@ On a server it has its own schema and keys, and should have its own role, so tha
 
 from pathlib import Path
 
-from p2pledger.gateway.config import GatewayConfig
-from p2pledger.store.settings import Location
+from p2pledger.gateway.config import STORE_PASSWORD, GatewayConfig
+from p2pledger.store.folder import StoreFolder
+from p2pledger.store.settings import Location, StoreSection
 
 _FILE, _SCHEMA = "gateway.db", "p2pledger_gateway"
 
 
+def gateway_stores(folder: Path, settings: StoreSection) -> StoreFolder:
+    """Return a gateway's stores as its settings describe them. Call `checked` before using one. Raises ConfigError."""
+    return StoreFolder(folder, "gateway", (_FILE,), settings.server(folder, _SCHEMA, STORE_PASSWORD), "wal")
+
+
 def store_location(folder: Path, config: GatewayConfig) -> Location:
-    """Return where the gateway in `folder` has its store, which all its workers share."""
-    return Location(folder / _FILE, config.store.server(folder, _SCHEMA), journal="wal")
+    """Return where the gateway in `folder` has its store, which all its workers share. Raises ConfigError."""
+    return gateway_stores(folder, config.store).checked().main

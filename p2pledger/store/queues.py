@@ -173,12 +173,14 @@ class Queue:
 
     def _sealed(self, item: NewItem) -> tuple[bytes, bytes]:
         key = self._key(item.group)
-        return key, self._store.keys.seal(item.group, item.value, self._place(key))
+        return key, self._store.keys.seal(item.group, item.value, place_of_item(self._name, key))
 
     def _opened(self, row: Sequence[Any], claimed_until_ms: int | None) -> Item:
         number, key, sealed = row
-        group, value = self._store.keys.open(sealed, self._place(key), self._store.location)
+        group, value = self._store.keys.open(sealed, place_of_item(self._name, key), self._store.location)
         return Item(number, value, group, claimed_until_ms)
 
-    def _place(self, group_key: bytes) -> bytes:
-        return b"queue %b %b" % (group_key.hex().encode(), self._name.encode())
+
+def place_of_item(queue: str, group_key: bytes) -> bytes:
+    """Return the associated data with which an item is encrypted, so that it opens in no other queue or group."""
+    return b"queue %b %b" % (group_key.hex().encode(), queue.encode())

@@ -100,7 +100,7 @@ class Rows:
         """Return when this store was copied, or None if it is the original or has been compared with the chain."""
         if not self._location.detects_restores:
             return None
-        is_behind = RevisionFile(self._location).is_ahead_of(self._connection)
+        is_behind = RevisionFile(self._location).has_lost(self._connection)
         return restores.UNKNOWN_AGE if is_behind else restores.oldest_mark(self._connection)
 
     def add_backup_mark(self, mark: BackupMark) -> None:

@@ -1,7 +1,7 @@
 """The `[store]` section of a home's and a gateway's settings, and the location of a store that follows from it."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Literal
 from urllib.parse import unquote
@@ -24,7 +24,8 @@ class StoreSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     """
     password_file: str = ""
     """A file with the database password, absolute or relative to the folder of the settings. It is read again for each
-    new connection. If empty, the password comes from PGPASSWORD or ~/.pgpass.
+    new connection. If empty, the password comes from the variable P2PLEDGER_STORE_PASSWORD (for a gateway,
+    P2PLEDGER_GATEWAY_STORE_PASSWORD), or else from PGPASSWORD or ~/.pgpass.
     """
     schema: Annotated[str, Meta(pattern="^([a-z_][a-z0-9_]{0,62})?$")] = ""
     """The PostgreSQL schema. If empty, it is `p2pledger_custodian` for a home and `p2pledger_gateway` for a gateway.
@@ -47,24 +48,29 @@ class StoreSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
         if self.url and not self.url.startswith(("postgresql://", "postgres://")):
             raise ConfigError("store.url must start with postgresql://; leave it empty for the embedded store")
 
-    def server(self, folder: Path, default_schema: str) -> "Server | None":
+    def server(self, folder: Path, default_schema: str, password_variable: str = "") -> "Server | None":
         """Return the server that the settings in `folder` name, or None for the embedded store. Raises ConfigError."""
         self.check()
         if not self.url:
             return None
         password_file = folder.absolute() / self.password_file if self.password_file else None
-        return Server(self.url, self.schema or default_schema, password_file, self.connections, self.timeout_s)
+        schema = self.schema or default_schema
+        return Server(self.url, schema, password_file, self.connections, self.timeout_s, password_variable, folder)
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A schema in a PostgreSQL database. The fields are those of `StoreSection`."""
+    """A schema in a PostgreSQL database. The first fields are those of `StoreSection`."""
 
     url: str
     schema: str
     password_file: Path | None = None
     connections: int = 8
     timeout_s: int = 3
+    password_variable: str = ""
+    """The environment variable that may have the password."""
+    folder: Path | None = field(default=None, compare=False)
+    """The home or gateway folder whose settings these are, and which remembers the database (`marker.py`)."""
 
     def __str__(self) -> str:
         return f"schema {self.schema} at {self.url.partition('?')[0]}"

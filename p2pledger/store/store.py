@@ -14,6 +14,7 @@ from p2pledger.store.file_locks import FileLocks
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.lock_rows import RowLocks, held_locks
 from p2pledger.store.locks import Locks
+from p2pledger.store.marker import note_first_use, require_known_schema
 from p2pledger.store.queues import Queue
 from p2pledger.store.restores import RevisionFile
 from p2pledger.store.rows import LockedRows, Rows
@@ -32,7 +33,7 @@ class Store:
 
         self.location, self.keys, self._now_s = location, keys, now_s
         self._database = database_at(location)
-        self._has_right_keys = location.server is None
+        self._has_right_keys = False
         self.locks: Locks = FileLocks(location.file) if location.server is None else RowLocks(self, self._database)
 
     def __repr__(self) -> str:
@@ -136,11 +137,14 @@ class Store:
         return self.connect() if self.is_shared and not held_locks(self._database) else self.begin()
 
     def _check_keys(self) -> None:
-        """Refuse a shared store of another owner, which would look empty because its names have other hashes."""
-        if self._has_right_keys:
+        """Refuse a shared store in another database or of another owner. Either would look empty."""
+        if self._has_right_keys or (server := self.location.server) is None:
             return
+        from p2pledger.store.sql.placement import placement_of
+
         name, fingerprint = self.location.name, self.keys.fingerprint
         with self._database.connect() as connection:
+            require_known_schema(server, schema_id := placement_of(connection, server).id)
             found = connection.run(connection.server_sql.store_fingerprint, name=name)
             if not found or found[0][0] is None:
                 found = connection.run(connection.server_sql.register_store, name=name, fingerprint=fingerprint)
@@ -149,4 +153,5 @@ class Store:
                 f"{self.location} was written with other keys. All machines that share it need the same box.key, or "
                 "the same staff.secret; another organisation or gateway needs a store.schema of its own"
             )
+        note_first_use(server, schema_id)
         self._has_right_keys = True

@@ -19,12 +19,14 @@ from p2pledger.primitives.errors import StoreError
     show_default=True,
     help="Maximum copy speed, in MiB per second.",
 )
+@click.option("--without-database", is_flag=True, help="Leave out the services' database, as while its server is down.")
 @with_session
-def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
+def backup(session: CommandContext, folder: Path, mib_per_s: int, without_database: bool) -> None:
     """Back up this home and its stores while the node runs, and verify the copy.
 
-    The backup contains the home's keys, so protect it as you protect them. It does not contain the vault; 'member
-    backup' backs up both. If the backup lacks log lines, it is kept, but the exit status is 1.
+    The backup contains the home's keys, so protect it as you protect them. It has the custodian service's
+    database, also if that is on a server, but not the vault; 'member backup' backs up both. If the backup lacks log
+    lines, it is kept, but the exit status is 1.
 
     \b
     Example:
@@ -33,16 +35,18 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     import os
 
     from p2pledger.cli.node.resync import step_progress_bar
-    from p2pledger.node.home.backup import CopyRateLimiter, copy_home
+    from p2pledger.node.home.backup import CopyRateLimiter, copy_home, copy_node
     from p2pledger.node.home.last_backup import LastBackup, key_hashes, note_backup
 
     os.nice(10)
-    home = session.load_home()
+    home, copy = session.load_home(), copy_node if without_database else copy_home
     with step_progress_bar() as progress:
-        made = copy_home(home, folder.absolute(), CopyRateLimiter(mib_per_s << 20), progress)
+        made = copy(home, folder.absolute(), CopyRateLimiter(mib_per_s << 20), progress)
     proven = made.proven
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
-    session.show({**shown, "seconds": round(made.seconds, 1)})
+    session.show({**shown, "seconds": round(made.seconds, 1), "database": made.database and str(made.database)})
+    if without_database:
+        say("warning: the backup lacks the services' database, with the patients' identifiers and consent cards")
     problems = (f"it lacks {counted(proven.missing_lines, 'line')} of the patients' logs",) * bool(proven.missing_lines)
     note_backup(home.layout, LastBackup("node", str(made.folder), key_hashes(made.folder), problems))
     if problems:

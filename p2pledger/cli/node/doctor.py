@@ -48,7 +48,7 @@ class _OtherChecks:
     multiple=True,
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Also check this gateway's settings, identity provider and upstream server. Can be repeated.",
+    help="Also check this gateway's settings, database, identity provider and upstream server. Can be repeated.",
 )
 @with_connection
 def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tuple[Path, ...]) -> None:
@@ -56,8 +56,8 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
 
     The command queries this home's node, the nodes in --node, and all other nodes that they know. If none of those
     answers, it tries the members' published addresses. It also checks the validators' key shares, and this member's
-    account, addresses, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is wrong, and
-    3 if no node answers.
+    account, addresses, database, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is
+    wrong, and 3 if no node answers.
 
     \b
     Example:
@@ -65,7 +65,7 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
     """
     status, checked = [0], _check_certificates(connection, certificates)
     for folder in gateways:
-        checked.findings.extend(_check_gateway(connection, folder))
+        _check_gateway(connection, folder, checked)
 
     async def show(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
@@ -96,22 +96,31 @@ async def _check_member(
         checked.summary.update(checkup.summary)
 
 
-def _check_gateway(connection: Connection, folder: Path) -> "list[DoctorFinding]":
+def _check_gateway(connection: Connection, folder: Path, checked: _OtherChecks) -> None:
     import trio
 
     from p2pledger.cli.services.gateway import load_gateway_setup, require_gateway_libraries
     from p2pledger.client.doctor import DoctorFinding
+    from p2pledger.custodian.store_checks import checkup_of
+    from p2pledger.store.checks import examine as examine_store
 
     require_gateway_libraries()
     from p2pledger.gateway.health import check_gateway
+    from p2pledger.gateway.store import gateway_stores
 
     setup = load_gateway_setup(connection.session, folder)
+    report = examine_store(gateway_stores(folder, setup.config.store))
+    store = checkup_of(setup.card.name, report, f"its gateway in {folder}: ")
+    checked.findings.extend(store.findings)
+    checked.remarks.extend(store.remarks)
+    if not report.is_usable:
+        return
     remedy = f"correct that service or {folder / 'gateway.toml'}, and run 'p2pledger gateway check {folder}'"
-    return [
+    checked.findings.extend(
         DoctorFinding(setup.card.name, f"its gateway fails the check '{name}': {result}", remedy)
         for name, result in trio.run(check_gateway, setup).items()
         if result != "ok"
-    ]
+    )
 
 
 async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:

@@ -93,7 +93,7 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
     say("next: run 'node join' and 'start' in this home, and then 'member replace' with the card above")
     say(
         "if you run a vault service, move it to this home too, with vault/ and office.db, and run 'member publish' "
-        "once the change is made"
+        "once the change is made. If its database is on a server, copy store.url instead, and run 'store join'"
     )
 
 

@@ -13,6 +13,7 @@ from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 
 if TYPE_CHECKING:
     from p2pledger.custodian.member_backup import BackupFolder
+    from p2pledger.store.folder import StoreFolder
 
 _ITEMS_SHOWN = 10
 _PATH = click.Path(file_okay=False, path_type=Path)
@@ -45,7 +46,7 @@ def backup(
     keep: int | None,
     mib_per_s: int,
 ) -> None:
-    """Back up this member's node, vault, archives and gateways while they run.
+    """Back up this member's node, vault, databases, archives and gateways while they run.
 
     Use the same folder every time. It contains the member's keys, so protect it as you protect them. If the
     backup lacks log lines or records, it is kept, but the exit status is 1.
@@ -66,11 +67,15 @@ def backup(
     os.nice(10)
     home, target, pace = session.load_home(), _backup_folder(folder, keys), CopyRateLimiter(mib_per_s << 20)
     with step_progress_bar() as progress:
-        made = back_up(home, target, [one.resolve() for one in gateways], now_ms(), pace, progress)
+        made = back_up(home, target, [_gateway_stores(one.resolve()) for one in gateways], now_ms(), pace, progress)
     if keep is not None:
         keep_newest(home, target, keep)
     shown = {"backup": made.folder.name, "height": made.height, "batches": made.batches, "keys": target.keys}
-    session.show(shown | {"complete": not made.problems, "missing lines": made.missing_lines})
+    databases = [str(one) for one in made.databases]
+    session.show(shown | {"complete": not made.problems, "missing lines": made.missing_lines, "databases": databases})
+    has_database = any(one.file == home.layout.office_tables for one in made.databases)
+    if not has_database and (made.batches or home.config.vault.gateways):
+        say("This home has no services' database. If yours is on a server, set store.url here, and back up again.")
     if not (made.folder / "home" / "keys" / "box.key").exists():
         say("The organisation's keys are not in this home, so the backup lacks them. No record opens without them.")
     if home.config.vault.gateways and not gateways:
@@ -109,9 +114,9 @@ def drill(
 ) -> None:
     """Rehearse a restore: restore a backup in FOLDER into a scratch folder, open records, and delete it again.
 
-    The drill starts no node, and does not touch the running member. It compares the backup's keys with those in the
-    member's home if that is here, and with the chain if you give --node. The exit status is 5 if the backup lacks log
-    lines, records or a current key.
+    The drill starts no node, and does not touch the running member or its database server. It compares the backup's
+    keys with those in the member's home if that is here, and with the chain if you give --node. The exit status is 5
+    if the backup lacks log lines, records, a database or a current key.
 
     \b
     Example:
@@ -134,7 +139,8 @@ def drill(
         member_backup.restore(source, chosen, Path(root), progress)
         found = check_restored(Path(root), session.organisation_keys, progress)
         problems = [*found.problems, *_key_problems(session, Path(root), nodes)]
-    session.show({"backup": chosen, "height": found.height, "batches": found.batches, "records opened": found.opened})
+    shown = {"backup": chosen, "height": found.height, "batches": found.batches, "records opened": found.opened}
+    session.show(shown | {"database rows": found.rows})
     if problems:
         raise ProofError(f"this backup would not restore a working member: {'; '.join(problems)}. Back up again")
     say("The backup can be restored." if found.opened else "The backup can be restored. It has no records to open.")
@@ -260,6 +266,13 @@ def _show_loss(session: CommandContext, row: dict[str, str], items: Sequence[str
     click.echo()
     which = {"which": [*items[:_ITEMS_SHOWN], *more]} if items else {}
     session.show({row["kind"]: row["what"], **which, "to do": row["to do"]})
+
+
+def _gateway_stores(folder: Path) -> "StoreFolder":
+    from p2pledger.gateway.config import load_store_settings
+    from p2pledger.gateway.store import gateway_stores
+
+    return gateway_stores(folder, load_store_settings(folder))
 
 
 def _backup_folder(folder: Path, keys: Path | None) -> "BackupFolder":

@@ -45,6 +45,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     from p2pledger.network.tracing import start_tracing
     from p2pledger.node.home.backup_mark import mark_if_never_marked
     from p2pledger.node.home.home import Home
+    from p2pledger.node.home.service_stores import service_stores
     from p2pledger.node.maintenance.compaction import compact_between_runs
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.monitoring.ops_server import while_restarting
@@ -55,8 +56,9 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     home = Home.load(session.home, os.environ)
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     start_tracing("node")
-    if accept_resign_risk and not home.founding.application and not home.layout.ports.exists():
-        mark_if_never_marked(home.layout.office_tables)  # No node has run here, so this home is a copy.
+    is_copy = accept_resign_risk and not home.layout.ports.exists()  # No node has run here.
+    if is_copy and not home.founding.application and not service_stores(home).is_on_server():
+        mark_if_never_marked(home.layout.office_tables)
     gc.set_threshold(GC_YOUNG, 20, 100)
     sys.setswitchinterval(SWITCH_S)
     should_restart = True

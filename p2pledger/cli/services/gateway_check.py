@@ -16,9 +16,11 @@ from p2pledger.custodian.service.staff_file import StaffFiles
 from p2pledger.custodian.service.staff_report import report_on
 from p2pledger.gateway.code_sample import code_report
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
+from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.store.checks import examine
 from p2pledger.vault.staff_wire import StaffReport, StaffValue
 
 
@@ -26,7 +28,7 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
     """Check a gateway, a staff list, or both. Return whether all is well."""
     results, report = dict[str, str](), None
     if setup is not None:
-        results = trio.run(check_gateway, setup)
+        results = trio.run(check_gateway, setup) | _check_store(setup)
         if staff is None and (report := trio.run(staff_report, setup)) is None:
             staff = _list_in_home(session, setup)
     name = STAFF_CHECK if staff is None else f"staff list ({staff})"
@@ -46,6 +48,16 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
         for line in trio.run(code_report, setup):
             say(line)
     return all(said == "ok" for said in results.values())
+
+
+def _check_store(setup: GatewaySetup) -> dict[str, str]:
+    """Return the result of the check of the gateway's database, with advice, and print its warnings."""
+    findings = examine(gateway_stores(setup.folder, setup.config.store)).findings
+    for one in findings:
+        if not one.is_fault:
+            say(f"warning: {one.reason}. To do: {one.remedy}.")
+    faults = [f"{one.reason}. To do: {one.remedy}." for one in findings if one.is_fault]
+    return {"database setup (store.url)": " ".join(faults) or "ok"} if setup.config.store.url or faults else {}
 
 
 def _show_routes(setup: GatewaySetup) -> None:

@@ -1,15 +1,30 @@
 """`p2pledger store`: look after the stores of a home's services and of gateways."""
 
+import functools
+import re
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.groups import CommandGroup
-from p2pledger.cli.common.output import CommandContext, with_session
+from p2pledger.cli.common.output import CommandContext, progress_lines, say, with_session
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.store.settings import Location
+    from p2pledger.cli.services.store_owners import StoreOwner
+    from p2pledger.store.admin import Progress
+    from p2pledger.store.checks import StoreReport
+    from p2pledger.store.move import Moved
+
+_GATEWAY = click.option(
+    "--gateway",
+    "gateway_folder",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="FOLDER",
+    help="Work on the store of the gateway in this folder, instead of the home's.",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -18,12 +33,31 @@ def store() -> None:
 
 
 @store.command()
-@click.option(
-    "--gateway",
-    "gateway_folder",
-    type=click.Path(file_okay=False, path_type=Path),
-    help="Upgrade the store of the gateway in this folder, instead of the home's.",
-)
+@click.option("--prefix", default="p2pledger", show_default=True, help="The start of the roles' and schemas' names.")
+def roles(prefix: str) -> None:
+    """Print the SQL that gives the custodian service and the gateways a PostgreSQL role and schema each.
+
+    Neither role can read the other's schema. The database's administrator runs the SQL once.
+
+    \b
+    Example:
+      p2pledger store roles | psql p2pledger
+    """
+    from p2pledger.store.roles import OWNERS, roles_sql
+
+    if not re.fullmatch("[a-z][a-z0-9_]{0,52}", prefix) or re.match("pg(_|$)", prefix):
+        raise InvalidInput(
+            f"--prefix {prefix!r} must be up to 53 of a-z, 0-9 and _, begin with a letter, and not be PostgreSQL's 'pg'"
+        )
+    click.echo(roles_sql(prefix), nl=False)
+    passwords = " and ".join(f"'\\password {prefix}_{owner}'" for owner in OWNERS)
+    say(f"Run this as the database's administrator. Then set the passwords in psql, with {passwords}.")
+    if prefix != "p2pledger":
+        say("Set store.schema in the home and in each gateway's folder to the name of its role.")
+
+
+@store.command()
+@_GATEWAY
 @with_session
 def upgrade(session: CommandContext, gateway_folder: Path | None) -> None:
     """Create the tables in the PostgreSQL database that store.url names, or bring them to this release's format.
@@ -38,29 +72,151 @@ def upgrade(session: CommandContext, gateway_folder: Path | None) -> None:
     """
     from p2pledger.store import admin
 
-    rows = []
-    for location in _home_databases(session) if gateway_folder is None else [_gateway_location(gateway_folder)]:
-        if location.server is not None or location.file.exists():
-            before, after = admin.upgrade(location)
-            rows.append({"database": str(location.server or location.file), "before": before, "format": after})
+    stores, rows = _owner(session, gateway_folder).stores, []
+    for location in [stores.main] if stores.server else stores.checked().embedded():
+        before, after = admin.upgrade(location)
+        rows.append({"database": str(location.server or location.file), "before": before, "format": after})
     session.show_all(rows, ["database", "before", "format"])
+    if stores.server and stores.embedded():
+        say(f"The data is still in {stores.root}. To move it to the server, run {stores.command('move')}.")
 
 
-def _home_databases(session: CommandContext) -> "list[Location]":
-    """Return a store in each database of a home. On a server, all stores are in one."""
-    from p2pledger.custodian.service.database import office_location
-    from p2pledger.store.settings import Location
+@store.command()
+@_GATEWAY
+@click.option("--back", is_flag=True, help="Move from the server into SQLite files in this folder.")
+@with_session
+def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> None:
+    """Move the stores of a home or a gateway to the PostgreSQL server in store.url, or back.
 
-    home = session.load_home()
-    office = office_location(home)
-    return [office] if office.server else [office, *map(Location, home.layout.stand_in_files())]
+    Stop the services that use them first, on all machines; nodes may keep running. Each copy is compared with its
+    original, which is then deleted. If the command is interrupted, run it again.
+
+    \b
+    Examples:
+      p2pledger store move --home /var/lib/p2pledger
+      p2pledger store move --gateway /var/lib/p2pledger-gateway --back
+    """
+    from p2pledger.store.move import move_to_files, move_to_server
+
+    owner = _owner(session, gateway_folder)
+    stores = owner.stores
+    if back or stores.embedded():
+        owner.require_stopped()
+    if back:
+        _show_moved(session, move_to_files(stores, _progress()))
+        say(f"The stores are in {stores.root} now. Remove store.url, and start the services on this machine only.")
+        return
+    owner.require_keys()
+    moved = move_to_server(stores, lambda: owner.import_old_files(stores.file_of(stores.main.name)), _progress())
+    owner.open_server()
+    _show_moved(session, moved)
+    done = "The stores are" if moved else "There was no SQLite file to move. The stores are"
+    say(f"{done} in {stores.server}. Check the server with {stores.command('status')}, and start the services.")
 
 
-def _gateway_location(folder: Path) -> "Location":
-    from p2pledger.cli.services.gateway import require_gateway_libraries
+@store.command()
+@_GATEWAY
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@with_session
+def join(session: CommandContext, gateway_folder: Path | None, yes: bool) -> None:
+    """Use the data that the server in store.url already has, and set this folder's SQLite files aside.
 
-    require_gateway_libraries()
-    from p2pledger.gateway.config import load_config
-    from p2pledger.gateway.store import store_location
+    This is for a folder that was restored from a backup while the server survived, and for one that has so far used
+    another database. A further machine with no data of its own does not need it.
 
-    return store_location(folder, load_config(folder))
+    \b
+    Example:
+      p2pledger store join --home /var/lib/p2pledger
+    """
+    from p2pledger.store.move import join_server
+
+    def confirm(loss: str) -> None:
+        if yes:
+            say(f"warning: {loss}")
+        else:
+            click.confirm(f"{loss}. Continue?", abort=True, err=True)
+
+    owner = _owner(session, gateway_folder)
+    owner.require_right_keys()
+    aside = join_server(owner.stores, confirm, _progress())
+    _show_moved(session, aside)
+    rest = " Delete the files above when you are sure that you do not need them." if aside else ""
+    say(f"{owner.stores.root} uses {owner.stores.server} now.{rest}")
+
+
+@store.command()
+@_GATEWAY
+@with_session
+def status(session: CommandContext, gateway_folder: Path | None) -> None:
+    """Show where the stores of a home or a gateway are, and check the server's TLS, standby and roles.
+
+    It needs no node, and changes no store. The exit status is 1 if something is wrong.
+
+    \b
+    Example:
+      p2pledger store status --home /var/lib/p2pledger
+    """
+    from p2pledger.store.checks import examine
+
+    report = examine(_owner(session, gateway_folder).stores)
+    if session.form != "table":
+        findings = [one._asdict() for one in report.findings]
+        session.show(_facts(report) | {"findings": findings})
+    else:
+        session.show(_facts(report))
+        for one in report.findings:
+            click.echo()
+            session.show({"wrong" if one.is_fault else "note": one.reason, "to do": one.remedy})
+    if any(one.is_fault for one in report.findings):
+        raise click.exceptions.Exit(1)
+
+
+@store.command("accept-restore")
+@_GATEWAY
+@with_session
+def accept_restore(session: CommandContext, gateway_folder: Path | None) -> None:
+    """Stop reporting that a gateway's database was restored from an older copy.
+
+    \b
+    Example:
+      p2pledger store accept-restore --gateway /var/lib/p2pledger-gateway
+    """
+    from p2pledger.store import admin
+
+    if gateway_folder is None:
+        raise InvalidInput("give --gateway FOLDER. After a restore of a home's database, run 'p2pledger member losses'")
+    location = _owner(session, gateway_folder).stores.checked().main
+    is_restored = location.exists() and admin.state_of(location)[1]
+    if is_restored:
+        admin.accept_restore(location)
+    say("Accepted." if is_restored else "This gateway's database does not count as restored.")
+
+
+def _owner(session: CommandContext, gateway_folder: Path | None) -> "StoreOwner":
+    from p2pledger.cli.services.store_owners import GatewayOwner, HomeOwner
+
+    return HomeOwner(session.load_home()) if gateway_folder is None else GatewayOwner(session, gateway_folder)
+
+
+def _progress() -> "Progress":
+    lines: Callable[[str], Callable[[int, int], None]] = functools.cache(progress_lines)
+    return lambda what, done, total: lines(what)(done, total)
+
+
+def _show_moved(session: CommandContext, moved: "Sequence[Moved]") -> None:
+    rows = [
+        {"file": file, "rows": found.rows + found.open_groups, "queued": found.items, "digest": found.digest}
+        for file, found in moved
+    ]
+    if rows or session.form != "table":
+        session.show_all(rows, ["file", "rows", "queued", "digest"])
+
+
+def _facts(report: "StoreReport") -> dict[str, object]:
+    facts: dict[str, object] = {"database": report.database, "usable": report.is_usable}
+    if report.is_usable:
+        facts |= {"format": report.format, "stores": report.stores, "restored": report.is_restored}
+    if (server := report.server) is not None:
+        facts |= {"PostgreSQL": server.version, "TLS": server.is_encrypted, "certificate verified": server.is_verified}
+        facts |= {"standbys": server.standbys, "synchronous": server.has_synchronous_standby}
+    return facts

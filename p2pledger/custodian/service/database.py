@@ -8,6 +8,7 @@ from hashlib import blake2b
 from pathlib import Path
 
 from p2pledger.node.home.home import Home
+from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.codec import encode
 from p2pledger.store.file_locks import FileLocks
 from p2pledger.store.keys import ROW_BYTES_MAX, StoreKeys
@@ -28,8 +29,6 @@ __all__ = [
     "server_of",
 ]
 
-_SCHEMA = "p2pledger_custodian"
-
 
 class Tables(Store):
     """A store with a custodian's keys. Open a home's with `open_tables`, which follows the home's settings."""
@@ -42,13 +41,16 @@ class Tables(Store):
 
 
 def server_of(home: Home) -> Server | None:
-    """Return the server that holds all stores of a home's services, or None if they are files."""
-    return home.config.store.server(home.layout.root, _SCHEMA)
+    """Return the server that holds all stores of a home's services, or None if they are files.
+
+    Raises ConfigError if the settings lead away from the data.
+    """
+    return service_stores(home).checked().server
 
 
 def office_location(home: Home) -> Location:
-    """Return where a home's custodian service has its store."""
-    return Location(home.layout.office_tables, server_of(home), detects_restores=True)
+    """Return where a home's custodian service has its store. Raises ConfigError."""
+    return service_stores(home).checked().main
 
 
 def open_tables(home: Home, custodian: Custodian) -> Tables:

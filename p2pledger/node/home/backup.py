@@ -7,10 +7,8 @@ stores, by checking and executing it.
 """
 
 import shutil
-import sqlite3
 import time
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass, field
 from os.path import normpath
 from pathlib import Path
@@ -21,11 +19,14 @@ from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
+from p2pledger.node.home.service_stores import service_stores
 from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.storage.environment import copied
 from p2pledger.storage.files import make_folder, sync_folder
 from p2pledger.storage.ledger import copy_ledger
+from p2pledger.store.copies import copy_to_file, require_reachable
+from p2pledger.store.settings import Location
 
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
@@ -64,13 +65,29 @@ class HomeCopy:
     bytes: int
     proven: VerifiedState
     seconds: float = field(compare=False)
+    database: Location | None = None
+    """Where the custodian service's database was copied from, or None if the backup has none."""
 
 
 def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: Progress) -> HomeCopy:
     """Copy a home into the new `folder` and verify the copy. The folder appears only if both steps succeed.
 
-    Raises InvalidInput, StoreError, UnusableStore, or RootMismatch if this node's state disagrees with its chain.
+    The custodian service's database becomes a file in the copy, also if it is on a server. Raises InvalidInput,
+    ConfigError, StoreError, or RootMismatch if this node's state disagrees with its chain.
     """
+    database = service_stores(home).checked().main
+    require_reachable(database)
+    return _copy_and_verify(home, database if database.exists() else None, folder, pace, progress)
+
+
+def copy_node(home: Home, folder: Path, pace: Callable[[int], None], progress: Progress) -> HomeCopy:
+    """Do what `copy_home` does, but leave out the custodian service's database."""
+    return _copy_and_verify(home, None, folder, pace, progress)
+
+
+def _copy_and_verify(
+    home: Home, database: Location | None, folder: Path, pace: Callable[[int], None], progress: Progress
+) -> HomeCopy:
     began, began_ms = time.monotonic(), int(time.time() * 1000)
     partial = folder.with_name(f"{folder.name}.partial")
     if folder.exists():
@@ -82,7 +99,10 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
     try:
         _check_room(home, partial)
         require_sound_stores(home)
-        size = _copy(home, partial, pace)
+        _copy(home, partial, pace)
+        if database is not None:  # It comes after the files, so that it has whatever was imported from them meanwhile.
+            copy_to_file(database, partial / database.file.name, progress)
+        size = sum(path.stat().st_size for path in partial.rglob("*") if path.is_file())
         proven = prove_copy(partial, progress)
         if not home.founding.application:
             mark_as_copy(partial / home.layout.office_tables.name, BackupMark(proven.height, began_ms))
@@ -92,7 +112,7 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
         raise StoreError(f"{folder} cannot be written: {error.strerror or error}") from error
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    return HomeCopy(folder, size, proven, time.monotonic() - began)
+    return HomeCopy(folder, size, proven, time.monotonic() - began, database)
 
 
 def prove_copy(folder: Path, progress: Progress) -> VerifiedState:
@@ -113,21 +133,17 @@ def _check_room(home: Home, folder: Path) -> None:
 def _named_in_settings(home: Home) -> list[Path]:
     """Return the files inside the home that its settings name, relative to the home."""
     config, root = home.config, home.layout.root.absolute()
-    paths = (Path(normpath(root / one)) for one in (config.vault.staff, config.adt.certificate, config.adt.client_ca))
+    named = config.vault.staff, config.adt.certificate, config.adt.client_ca, config.store.password_file
+    paths = (Path(normpath(root / one)) for one in named)
     return [path.relative_to(root) for path in paths if path.is_relative_to(root) and path.is_file()]
 
 
-def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> int:
+def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> None:
     copied(home.state, target / "data" / "state", pace)
     copy_ledger(home.ledger, target / "data" / "ledger", pace)
     if home.releases.exists():
         copied(home.releases, target / "data" / "releases", pace)
     root = home.layout.root
-    if home.layout.office_tables.exists():
-        place = target / home.layout.office_tables.name
-        with closing(sqlite3.connect(home.layout.office_tables)) as source, closing(sqlite3.connect(place)) as copy:
-            source.backup(copy)
-        place.chmod(0o600)
     for file in _named_in_settings(home):
         make_folder((target / file).parent)
         shutil.copy2(root / file, target / file)
@@ -137,4 +153,3 @@ def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> int:
             shutil.copytree(root / name, target / name, dirs_exist_ok=True)
         elif (root / name).exists():
             shutil.copy2(root / name, target / name)
-    return sum(path.stat().st_size for path in target.rglob("*") if path.is_file())

@@ -88,6 +88,9 @@ class Driver(Protocol):
     def open(self) -> Connection:
         """Connect. Raises StoreError, also if the database does not have this release's format."""
 
+    def connect(self, timeout_s: int = 0) -> Connection:
+        """Connect whatever the database's format or state, with another statement timeout if one is given."""
+
     def upgrade(self) -> int:
         """Bring the database to this release's format, and return the one that it had. Raises StoreError."""
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from threading import Lock
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import sqlalchemy as sa
 
@@ -18,6 +18,9 @@ from p2pledger.store.settings import Location, Server
 from p2pledger.store.sql import connection as connections
 from p2pledger.store.sql.connection import Connection, Driver
 from p2pledger.store.sql.sqlite import SqliteDriver
+
+if TYPE_CHECKING:
+    from p2pledger.store.sql.postgres import PostgresDriver
 
 
 class _PoolLimits(NamedTuple):
@@ -149,15 +152,16 @@ def database_at(location: Location) -> Database:
 def server_database(server: Server) -> Database:
     """Return the database in a server's schema. Raises ConfigError."""
     limits = _PoolLimits(server.connections, 0, server.timeout_s + 2)  # A failed server has freed them by then.
-    return _databases.get(server) or _databases.setdefault(server, Database(str(server), _postgres(server), limits))
+    return _databases.get(server) or _databases.setdefault(server, Database(str(server), server_driver(server), limits))
 
 
 def driver_for(location: Location) -> Driver:
     """Return a new driver for a store's database. Raises ConfigError."""
-    return SqliteDriver(location) if location.server is None else _postgres(location.server)
+    return SqliteDriver(location) if location.server is None else server_driver(location.server)
 
 
-def _postgres(server: Server) -> Driver:
+def server_driver(server: Server) -> "PostgresDriver":
+    """Return a new driver for a server's schema. Raises ConfigError."""
     try:
         from p2pledger.store.sql.postgres import PostgresDriver
     except ImportError as error:  # psycopg also raises this if it finds no libpq.

@@ -26,6 +26,15 @@ def format_of(connection: Connection, database: object) -> int:
     return int(number)
 
 
+def require_current_format(connection: Connection, database: object) -> None:
+    """Raise UnusableStore unless a server's schema has this release's format."""
+    if (found := format_of(connection, database)) < FORMAT:
+        state = f"has format {found}" if found else "has no tables that this role may use"
+        raise UnusableStore(
+            f"{database} {state}, and this release needs format {FORMAT}. Run 'p2pledger store upgrade'"
+        )
+
+
 def migrate(connection: Connection, driver_name: str, database: object) -> int:
     """Upgrade a database in one transaction, and return the format that it had. Close the connection afterwards."""
     from alembic import command  # This takes a quarter of a second, so a current store must open without it.

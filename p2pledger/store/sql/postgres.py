@@ -8,12 +8,14 @@ psycopg's errors refer to their connection, which knows the password. So they ar
 """
 
 import math
+import os
 import select
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import cache
 from hashlib import blake2b
+from ipaddress import ip_address
 from threading import Lock
 from typing import Any, TypeVar
 
@@ -26,7 +28,8 @@ from p2pledger.store.errors import CommitUnknown, StoreUnavailable, StoreUnreach
 from p2pledger.store.settings import Server
 from p2pledger.store.sql import connection as connections
 from p2pledger.store.sql.connection import Connection, Row
-from p2pledger.store.sql.formats import UPGRADE_TURN, format_of, migrate
+from p2pledger.store.sql.formats import UPGRADE_TURN, format_of, migrate, require_current_format
+from p2pledger.store.sql.placement import placement_of
 from p2pledger.store.sql.postgres_statements import PostgresStatements
 from p2pledger.store.sql.schema import FORMAT
 from p2pledger.store.sql.statements import Statement
@@ -75,11 +78,29 @@ class PostgresDriver:
     def open(self) -> Connection:
         connection = self._connect_or_fail_fast()
         try:
-            self._check_format(connection)
+            if not self._has_format:  # A running service goes on when the schema is upgraded, which only adds to it.
+                require_current_format(connection, self.server)
+                self._has_format = True
+            if not connection.run(connection.server_sql.share_schema)[0][0]:
+                raise StoreUnavailable(f"{self.server} is being moved; wait until 'p2pledger store move' has finished")
+            placement_of(connection, self.server).require_in_use(self.server)
         except BaseException:
             connection.close()
             raise
         return connection
+
+    def connect(self, timeout_s: int = 0) -> Connection:
+        return self._connect(timeout_s or self.server.timeout_s)
+
+    def transport(self, connection: Connection) -> tuple[bool, bool, bool, int]:
+        """Return whether a connection has TLS, whether that is verified, whether all hosts are local, and their number.
+
+        The server is not asked, because behind a pooler it would describe the pooler's connection.
+        """
+        is_encrypted, given = connection.raw.pgconn.ssl_in_use, connection.raw.info.get_parameters()
+        addresses = [one.get("hostaddr") or one.get("host") or connection.raw.info.host for one in self._hosts]
+        is_verified = is_encrypted and given.get("sslmode") == "verify-full"
+        return is_encrypted, is_verified, all(map(_is_local, addresses)), len(self._hosts)
 
     def upgrade(self) -> int:
         with closing(self._connect(_UPGRADE_S)) as connection:
@@ -101,15 +122,6 @@ class PostgresDriver:
         self._hosts = sorted(self._hosts, key=lambda one: one is host)
         self._outage = time.monotonic(), message
         return message
-
-    def _check_format(self, connection: Connection) -> None:
-        """Check the format once. A running service goes on when the schema is upgraded, since that only adds to it."""
-        if not self._has_format and (found := format_of(connection, self.server)) < FORMAT:
-            state = f"has format {found}" if found else "has no tables that this role may use"
-            raise UnusableStore(
-                f"{self.server} {state}, and this release needs format {FORMAT}. Run 'p2pledger store upgrade'"
-            )
-        self._has_format = True
 
     def _connect_or_fail_fast(self) -> "PostgresConnection":
         if (outage := self._outage) is None:
@@ -142,7 +154,8 @@ class PostgresDriver:
 
     def _password(self) -> dict[str, Any]:
         if (path := self.server.password_file) is None:
-            return {}
+            password = os.environ.get(self.server.password_variable)
+            return {"password": password} if password else {}
         try:
             return {"password": path.read_text(encoding="utf-8").rstrip("\r\n")}
         except OSError as error:
@@ -172,6 +185,12 @@ def _parse(server: Server) -> tuple[dict[str, Any], list[dict[str, Any]]]:
         "tcp_user_timeout": (server.timeout_s + 1) * 1000,
     }
     return defaults | given, hosts
+
+
+def _is_local(host: str) -> bool:
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host == "localhost" or host.startswith(("/", "@"))  # The last two are Unix sockets.
 
 
 class _Silence(psycopg.OperationalError):

@@ -39,15 +39,39 @@ WITH turn AS MATERIALIZED (
 SELECT array(SELECT batch FROM refused)
 """
 _STATUS = """
+WITH other AS (
+    SELECT nspname::text AS name, relnamespace AS schema, relowner AS owner
+    FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+    WHERE relname = %(table)s AND nspname <> current_schema()
+)
 SELECT current_setting('server_version'),
-    (SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()),
     current_setting('synchronous_standby_names') <> '',
+    (SELECT count(*) FROM pg_stat_replication),
     array(
-        SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-        WHERE relname = %(table)s AND nspname <> current_schema() AND has_schema_privilege(relnamespace, 'USAGE')
+        SELECT name FROM other WHERE has_schema_privilege(schema, 'USAGE') OR pg_has_role(owner, 'MEMBER') ORDER BY 1
+    ),
+    array(
+        SELECT name FROM other
+        WHERE has_schema_privilege(owner, current_schema()::text, 'USAGE') OR pg_has_role(owner, current_user, 'MEMBER')
         ORDER BY 1
     )
 """
+# `xmin` is the transaction that has really written a row, modulo 2 to the 32. Freezing a row does not change it.
+_NEWEST_REVISION = """
+SELECT number, writer, xmin::text::bigint <> written_by,
+    coalesce((SELECT number FROM revision WHERE writer = %(writer)s), 0)
+FROM revision ORDER BY number DESC LIMIT 1
+"""
+_PUT_REVISION = """
+INSERT INTO revision (writer, number, written_by) VALUES (%(writer)s, %(number)s, txid_current() & 4294967295)
+ON CONFLICT (writer) DO UPDATE SET number = excluded.number, written_by = excluded.written_by
+"""
+_USE_KEY = "hashtextextended(current_schema() || ' is in use', 0)"
+"""The advisory lock that every service's connection holds shared, and a move exclusively."""
+_USERS = f"""
+SELECT DISTINCT coalesce(host(client_addr), 'an unknown address') FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE locktype = 'advisory' AND datname = current_database() AND (classid::bigint << 32 | objid::bigint) = {_USE_KEY}
+"""  # noqa: S608 - a constant
 
 
 class PostgresStatements(Statements):
@@ -55,6 +79,11 @@ class PostgresStatements(Statements):
 
     append_batches = Statement(_APPEND, is_change=True)
     server_status = Statement(_STATUS, is_change=False, constants={"table": FORMAT_TABLE})
+    newest_revision = Statement(_NEWEST_REVISION, is_change=False)
+    put_revision = Statement(_PUT_REVISION, is_change=True)
+    share_schema = Statement(f"SELECT pg_try_advisory_lock_shared({_USE_KEY})", is_change=False)
+    own_schema = Statement(f"SELECT pg_try_advisory_lock({_USE_KEY})", is_change=False)
+    schema_users = Statement(_USERS, is_change=False)
 
     def __init__(self) -> None:
         super().__init__(postgresql.psycopg.dialect(paramstyle="pyformat"))  # type: ignore[no-untyped-call]
@@ -104,6 +133,19 @@ class PostgresStatements(Statements):
         return sa.and_(*(matches(self._locks.c[name]) for name in ("kind", "name", "token")))
 
     # The stores in a schema
+
+    @cached_property
+    def placement(self) -> Statement:
+        return self._compile(sa.select(self._tables["placement"]))
+
+    @cached_property
+    def change_placement(self) -> Statement:
+        return self._compile(sa.update(self._tables["placement"]))
+
+    @cached_property
+    def empty_schema(self) -> Statement:
+        emptied = [name for name in self._tables if name not in (FORMAT_TABLE, "placement")]
+        return Statement(f"TRUNCATE {', '.join(emptied)}", is_change=True)
 
     @cached_property
     def store_names(self) -> Statement:

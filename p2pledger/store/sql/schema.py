@@ -29,10 +29,18 @@ def describe(dialect: Dialect) -> sa.MetaData:
     metadata = sa.MetaData()
     _describe_rows(metadata, dialect)
     _describe_queues(metadata)
-    sa.Table("revision", metadata, sa.Column("number", sa.BigInteger))
+    revision = sa.Table("revision", metadata, sa.Column("number", sa.BigInteger))
     sa.Table(MARKS, metadata, sa.Column("height", sa.BigInteger), sa.Column("time_ms", sa.BigInteger))
     sa.Table(FORMAT_TABLE, metadata, sa.Column("version_num", sa.String(32), primary_key=True))
     if dialect == "postgresql":
+        revision.append_column(sa.Column("writer", sa.Text, primary_key=True))
+        revision.append_column(sa.Column("written_by", sa.BigInteger, nullable=False))
+        sa.Table(
+            "placement",
+            metadata,
+            sa.Column("id", sa.Text, primary_key=True),
+            sa.Column("state", sa.Text, nullable=False),
+        )
         sa.Table(
             "stores", metadata, sa.Column("name", _KIND, primary_key=True), sa.Column("fingerprint", sa.LargeBinary)
         )

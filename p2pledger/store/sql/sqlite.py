@@ -17,8 +17,10 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.dialects import sqlite
 
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.store.errors import StoreUnavailable
+from p2pledger.store.files import is_moved
+from p2pledger.store.folder_lock import FolderLock, shared_lock
 from p2pledger.store.settings import Location
 from p2pledger.store.sql import connection as connections
 from p2pledger.store.sql.connection import Connection, Row
@@ -58,9 +60,10 @@ class SqliteDriver:
 
     def __init__(self, location: Location) -> None:
         self._path, self._journal = location.file.absolute(), location.journal
+        self._folder_lock: FolderLock | None = None
 
     def open(self) -> Connection:
-        connection = self._connect()
+        connection = self.connect()
         try:
             if format_of(connection, self._path) < FORMAT:
                 self._upgrade(connection)
@@ -70,7 +73,7 @@ class SqliteDriver:
         return connection
 
     def upgrade(self) -> int:
-        with closing(self._connect()) as connection:
+        with closing(self.connect()) as connection:
             return self._upgrade(connection)
 
     def require_no_outage_since(self, began_s: float) -> None:
@@ -85,11 +88,14 @@ class SqliteDriver:
         connection.commit()
         if is_new or before == FORMAT:
             return before
-        with closing(self._connect()) as own:
+        with closing(self.connect()) as own:
             return migrate(own, "sqlite", self._path)
 
-    def _connect(self) -> "SqliteConnection":
+    def connect(self, timeout_s: int = 0) -> "SqliteConnection":
         try:
+            self._folder_lock = shared_lock(self._path.parent)
+            if is_moved(self._path):
+                raise UnusableStore(f"{self._path} was moved to PostgreSQL. Set store.url, and start again")
             _create(self._path)
             connection = SqliteConnection(self._path)
         except (sqlite3.Error, OSError) as error:

@@ -213,6 +213,15 @@ class Statements(ABC):
         }
 
     @cached_property
+    def count_kind(self) -> dict[str, Statement]:
+        count = sa.select(sa.func.count())
+        return {table: self._compile(count.where(matches(self._tables[table].c.kind))) for table in CONTENTS}
+
+    @cached_property
+    def count_all(self) -> list[Statement]:
+        return [self._compile(sa.select(sa.func.count()).select_from(self._tables[table])) for table in CONTENTS]
+
+    @cached_property
     def dump(self) -> dict[str, Statement]:
         """For each table, a page of one kind: a value to continue after, and then the columns in CONTENTS."""
         statements = {}

@@ -38,8 +38,12 @@ def test_a_copy_there_and_back_holds_the_same(original, location, tmp_path, cloc
     Store(replace(location, server=server, file=tmp_path / f"{there.name}2.db"), KEYS).put("cards", {b"other": b""})
     contents, done = admin.contents_of(original.location), []
     assert (contents.rows, contents.items, contents.open_groups) == (8, 7, 1)
-    assert admin.copy_store(original.location, there, done.append) == admin.copy_store(there, back) == contents
-    assert done[-1] == 16
+    assert (
+        admin.copy_store(original.location, there, lambda _, *step: done.append(step))
+        == admin.copy_store(there, back)
+        == contents
+    )
+    assert done[-1] == (16, 16)
     for place in (there, back):
         assert admin.contents_of(place) == contents
         (tmp_path / f"{place.name}-revision").write_bytes((tmp_path / "original-revision").read_bytes())
@@ -56,7 +60,7 @@ def test_a_copy_there_and_back_holds_the_same(original, location, tmp_path, cloc
 
 
 def test_a_copy_overwrites_nothing_and_is_whole_or_absent(original, store):
-    def interrupt(done):
+    def interrupt(*progress):
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):

@@ -14,7 +14,6 @@ from p2pledger.store import admin
 from p2pledger.store.errors import CommitUnknown, StoreUnavailable, StoreUnreachable
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.queues import Batch, NewItem
-from p2pledger.store.restores import UNKNOWN_AGE
 from p2pledger.store.settings import Location
 from p2pledger.store.sql.statements import Statement
 from p2pledger.store.store import Store
@@ -157,20 +156,6 @@ def test_a_seal_and_a_later_item_of_the_group_wait_for_an_append_under_way(postg
             wait_until(lambda: len(postgres.sql("SELECT 1 FROM pg_locks WHERE NOT granted")) == 2, "both to wait")
         assert [one.result() for one in later] == [None, None]
     assert [item.value for item in queue.peek()] == [b"first", b"second"]
-
-
-def test_a_server_that_has_lost_a_commit_counts_as_restored(postgres, tmp_path):
-    store = Store(Location(tmp_path / "office.db", postgres.new_store(), detects_restores=True), KEYS)
-    for name in (b"ann", b"ben"):
-        store.put("cards", {name: b"card"})
-    with store.reading() as rows:
-        assert rows.backup_mark() is None
-    postgres.sql(f"UPDATE {store.location.server.schema}.revision SET number = number - 1")
-    store.put("cards", {b"eve": b"card"})
-    with store.transaction() as rows:
-        assert rows.backup_mark() == UNKNOWN_AGE
-        rows.remove_backup_mark()
-        assert rows.backup_mark() is None
 
 
 def test_a_store_outlasts_a_restart_a_silent_standby_and_a_failover_from_a_frozen_primary(tmp_path):

@@ -15,10 +15,10 @@ def upgrade() -> None:
     if op.get_bind().dialect.name == "sqlite":
         op.add_column("entries", sa.Column("expires_ms", sa.BigInteger))
         op.create_index("kinds", "entries", ["kind"], if_not_exists=True)
+        op.create_table("revision", sa.Column("number", sa.BigInteger), if_not_exists=True)
     else:
         _create_server_tables()
     _create_partial_index("expiry", "entries", "expires_ms")
-    op.create_table("revision", sa.Column("number", sa.BigInteger), if_not_exists=True)
     op.create_table(
         "items",
         sa.Column("id", sa.BigInteger().with_variant(sa.Integer, "sqlite"), primary_key=True),
@@ -39,6 +39,16 @@ def _create_server_tables() -> None:
         "entries", *_name_and_kind(), sa.Column("expires_ms", sa.BigInteger), sa.Column("value", sa.LargeBinary)
     )
     op.create_index("kinds", "entries", ["kind", "name"])
+    op.create_table(
+        "revision",
+        sa.Column("number", sa.BigInteger),
+        sa.Column("writer", sa.Text, primary_key=True),
+        sa.Column("written_by", sa.BigInteger, nullable=False),
+    )
+    op.create_table(
+        "placement", sa.Column("id", sa.Text, primary_key=True), sa.Column("state", sa.Text, nullable=False)
+    )
+    op.execute("INSERT INTO placement VALUES (gen_random_uuid()::text, 'in use')")
     op.create_table("backup_marks", sa.Column("height", sa.BigInteger), sa.Column("time_ms", sa.BigInteger))
     op.create_table("stores", sa.Column("name", _KIND, primary_key=True), sa.Column("fingerprint", sa.LargeBinary))
     op.create_table(

@@ -1,0 +1,103 @@
+"""What the `store` commands need to know of a home and of a gateway: their stores, their keys and their old files."""
+
+from abc import ABC, abstractmethod
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.service_stores import service_stores
+from p2pledger.primitives.errors import ConfigError
+from p2pledger.storage.home_lock import holder_of
+from p2pledger.store.folder import StoreFolder
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
+
+if TYPE_CHECKING:
+    from p2pledger.gateway.people.staff_keys import StaffKeys
+
+
+class StoreOwner(ABC):
+    """A home or a gateway. All calls raise ConfigError or StoreError."""
+
+    stores: StoreFolder
+
+    @abstractmethod
+    def open(self, location: Location) -> Store:
+        """Open the main store at a location, with the owner's keys."""
+
+    @abstractmethod
+    def import_old_files(self, location: Location) -> None:
+        """Import the files in which earlier releases kept their state into the main store."""
+
+    @abstractmethod
+    def require_stopped(self) -> None:
+        """Refuse if a service of an earlier release is running. Those of this release are noticed by their locks."""
+
+    def require_keys(self) -> None:
+        """Refuse if the keys are not at hand."""
+        self.open(self.stores.main)
+
+    def require_right_keys(self) -> None:
+        """Refuse if the server's data was written with other keys, whichever database the folder has used so far."""
+        if (server := self.stores.server) is not None:
+            self.open(replace(self.stores.main, server=replace(server, folder=None))).check()
+
+    def open_server(self) -> None:
+        """Use the server as a service would, so that it knows the keys and the folder remembers it."""
+        self.open(self.stores.checked().main).check()
+
+
+class HomeOwner(StoreOwner):
+    """A member's home."""
+
+    def __init__(self, home: Home) -> None:
+        self._home, self.stores = home, service_stores(home)
+
+    def open(self, location: Location) -> Store:
+        from p2pledger.custodian.restore_comparison import custodian_of
+        from p2pledger.custodian.service.database import Tables
+
+        return Tables(location, custodian_of(self._home))
+
+    def import_old_files(self, location: Location) -> None:
+        pass
+
+    def require_stopped(self) -> None:
+        lock = self._home.layout.vault_lock
+        for path in lock.parent.glob(f"{lock.stem}*{lock.suffix}"):
+            if (process := holder_of(path)) is not None:
+                raise ConfigError(
+                    f"process {process} is a vault service of {lock.parent}. Stop all of this home's services, and "
+                    "run the command again. The node may keep running"
+                )
+
+
+class GatewayOwner(StoreOwner):
+    """A gateway's folder."""
+
+    def __init__(self, session: CommandContext, folder: Path) -> None:
+        from p2pledger.gateway.config import load_config
+        from p2pledger.gateway.store import gateway_stores
+
+        self._session, self.stores = session, gateway_stores(folder, load_config(folder).store)
+
+    def open(self, location: Location) -> Store:
+        return Store(location, self._staff_keys.store_keys())
+
+    def import_old_files(self, location: Location) -> None:
+        from p2pledger.gateway.old_files import import_old_files
+
+        import_old_files(self.stores.root, self.open(location), self._staff_keys)
+
+    def require_stopped(self) -> None:
+        pass
+
+    @cached_property
+    def _staff_keys(self) -> "StaffKeys":
+        from p2pledger.cli.services.gateway import load_gateway_setup, require_gateway_libraries
+
+        require_gateway_libraries()
+        return load_gateway_setup(self._session, self.stores.root).staff_keys()
