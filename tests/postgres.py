@@ -175,6 +175,12 @@ def environment_of(server: Server) -> dict[str, str]:
     return {f"P2PLEDGER_STORE__{name.upper()}": value for name, value in settings_of(server).items()}
 
 
+def gateway_environment_of(server: Server) -> dict[str, str]:
+    """Return the variables that put a gateway's store on a server, with the password itself."""
+    values = {"URL": server.url, "SCHEMA": server.schema, "PASSWORD": server.password_file.read_text().strip()}
+    return {f"P2PLEDGER_GATEWAY_STORE_{name}": value for name, value in values.items()}
+
+
 def redirect_stores(postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Put every store that this process would open as a file on the server, with one schema for each folder."""
     from p2pledger.store.store import Store

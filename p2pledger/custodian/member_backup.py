@@ -46,7 +46,7 @@ from p2pledger.vault.objects import DirectoryStore
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
-_NOT_FROM_GATEWAYS = ("exports", *(f"*.db{suffix}" for suffix in SIDE_FILES))
+_NOT_FROM_GATEWAYS = ("exports", "*.db-locks", *(f"*.db{suffix}" for suffix in SIDE_FILES))
 """Bulk exports hold records, which an erasure could not reach in a backup. SQLite's side files are temporary."""
 
 
@@ -150,7 +150,7 @@ def back_up(
 def _copy_gateway(gateway: StoreFolder, target: Path, mark: BackupMark, progress: Progress) -> None:
     """Copy a gateway's folder. Its store comes last, because the gateway moves things there from its other files."""
     main = gateway.main
-    own = (MARKER, RevisionFile(main).path.name, main.file.name, f"{main.file.name}.*")
+    own = (MARKER, RevisionFile(main).path.name, *gateway.files, *(f"{name}.*" for name in gateway.files))
     _copy_folder(gateway.root, target, (*_NOT_FROM_GATEWAYS, *own), _copy_live_file)
     if main.exists():
         copy_to_file(main, target / main.file.name, progress)

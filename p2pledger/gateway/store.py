@@ -9,12 +9,12 @@ from p2pledger.gateway.config import STORE_PASSWORD, GatewayConfig
 from p2pledger.store.folder import StoreFolder
 from p2pledger.store.settings import Location, StoreSection
 
-_FILE, _SCHEMA = "gateway.db", "p2pledger_gateway"
+_FILES, _SCHEMA = ("gateway.db", "hints.db"), "p2pledger_gateway"
 
 
 def gateway_stores(folder: Path, settings: StoreSection) -> StoreFolder:
     """Return a gateway's stores as its settings describe them. Call `checked` before using one. Raises ConfigError."""
-    return StoreFolder(folder, "gateway", (_FILE,), settings.server(folder, _SCHEMA, STORE_PASSWORD), "wal")
+    return StoreFolder(folder, "gateway", _FILES, settings.server(folder, _SCHEMA, STORE_PASSWORD), "wal")
 
 
 def store_location(folder: Path, config: GatewayConfig) -> Location:

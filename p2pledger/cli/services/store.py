@@ -2,6 +2,7 @@
 
 import functools
 import re
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -96,8 +97,10 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
       p2pledger store move --home /var/lib/p2pledger
       p2pledger store move --gateway /var/lib/p2pledger-gateway --back
     """
+    from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.store.move import move_to_files, move_to_server
 
+    configure_logs("info", "console", sys.stderr)  # The import of old files logs its progress.
     owner = _owner(session, gateway_folder)
     stores = owner.stores
     if back or stores.embedded():
@@ -110,8 +113,7 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
     moved = move_to_server(stores, lambda: owner.import_old_files(stores.file_of(stores.main.name)), _progress())
     owner.open_server()
     _show_moved(session, moved)
-    done = "The stores are" if moved else "There was no SQLite file to move. The stores are"
-    say(f"{done} in {stores.server}. Check the server with {stores.command('status')}, and start the services.")
+    say(f"The stores are in {stores.server}. Check it with {stores.command('status')}, and start the services.")
 
 
 @store.command()
@@ -195,7 +197,7 @@ def accept_restore(session: CommandContext, gateway_folder: Path | None) -> None
 def _owner(session: CommandContext, gateway_folder: Path | None) -> "StoreOwner":
     from p2pledger.cli.services.store_owners import GatewayOwner, HomeOwner
 
-    return HomeOwner(session.load_home()) if gateway_folder is None else GatewayOwner(session, gateway_folder)
+    return HomeOwner(session.load_home()) if gateway_folder is None else GatewayOwner(gateway_folder)
 
 
 def _progress() -> "Progress":

@@ -6,7 +6,6 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from p2pledger.cli.common.output import CommandContext
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError
@@ -32,8 +31,7 @@ class StoreOwner(ABC):
     def import_old_files(self, location: Location) -> None:
         """Import the files in which earlier releases kept their state into the main store."""
 
-    @abstractmethod
-    def require_stopped(self) -> None:
+    def require_stopped(self) -> None:  # noqa: B027 - a gateway's import notices it
         """Refuse if a service of an earlier release is running. Those of this release are noticed by their locks."""
 
     def require_keys(self) -> None:
@@ -48,6 +46,7 @@ class StoreOwner(ABC):
     def open_server(self) -> None:
         """Use the server as a service would, so that it knows the keys and the folder remembers it."""
         self.open(self.stores.checked().main).check()
+        self.import_old_files(self.stores.main)  # A folder may have old files, but no SQLite file to move.
 
 
 class HomeOwner(StoreOwner):
@@ -78,26 +77,26 @@ class HomeOwner(StoreOwner):
 class GatewayOwner(StoreOwner):
     """A gateway's folder."""
 
-    def __init__(self, session: CommandContext, folder: Path) -> None:
+    def __init__(self, folder: Path) -> None:
         from p2pledger.gateway.config import load_config
         from p2pledger.gateway.store import gateway_stores
 
-        self._session, self.stores = session, gateway_stores(folder, load_config(folder).store)
+        self.stores = gateway_stores(folder, load_config(folder).store)
 
     def open(self, location: Location) -> Store:
         return Store(location, self._staff_keys.store_keys())
 
     def import_old_files(self, location: Location) -> None:
+        from p2pledger.cli.services.gateway import require_gateway_libraries
+
+        require_gateway_libraries()
         from p2pledger.gateway.old_files import import_old_files
 
         import_old_files(self.stores.root, self.open(location), self._staff_keys)
 
-    def require_stopped(self) -> None:
-        pass
-
     @cached_property
     def _staff_keys(self) -> "StaffKeys":
-        from p2pledger.cli.services.gateway import load_gateway_setup, require_gateway_libraries
+        from p2pledger.gateway.folder import STAFF
+        from p2pledger.gateway.people.staff_keys import StaffKeys
 
-        require_gateway_libraries()
-        return load_gateway_setup(self._session, self.stores.root).staff_keys()
+        return StaffKeys.load(self.stores.root / STAFF, organisation=b"")  # Only staff members' ids depend on that.

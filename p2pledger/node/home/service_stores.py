@@ -4,7 +4,7 @@ from p2pledger.node.home.home import Home
 from p2pledger.store.folder import StoreFolder
 
 _SCHEMA, _PASSWORD = "p2pledger_custodian", "P2PLEDGER_STORE_PASSWORD"
-_OTHER_FILES = ("stand-in-*.db",)
+_OTHER_FILES = ("stand-in-*.db", "notices.db", "staff-sessions.db")
 """The stores besides the custodian service's. They are moved with it, but are not backed up."""
 
 

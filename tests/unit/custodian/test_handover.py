@@ -9,9 +9,11 @@ import pytest
 from p2pledger.custodian import handover
 from p2pledger.custodian.daemon import committed_roots
 from p2pledger.custodian.handover import open_all, taking_over, write_handover
+from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.node.genesis.ceremony import init_member, install_genesis
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput, ProofError
+from tests.postgres import environment_of
 from tests.unit.custodian.test_member_backup import member_with_chart
 
 pytestmark = pytest.mark.slow
@@ -84,12 +86,30 @@ def test_a_vault_that_has_lost_records_is_not_handed_over(closing, successor, tm
     assert not list(tmp_path.glob("file*"))
 
 
-def test_a_recorded_handover_of_format_1_opens(tmp_path):
-    """The archive has the file of the fixture `file`, and its successor's home."""
-    with tarfile.open(Path(__file__).with_name("handover-1.tar.xz")) as archive:
+def test_a_handover_of_a_newer_format_is_refused(successor, file):
+    file.write_bytes(file.read_bytes().replace(b"p2pl/handover/2", b"p2pl/handover/10", 1))
+    with pytest.raises(InvalidInput, match="has format 10"):
+        take(file, successor, {})
+
+
+@pytest.mark.system
+def test_a_database_on_a_server_is_handed_over_as_a_file(closing, successor, tmp_path, postgres):
+    root = shutil.copytree(closing.layout.root, tmp_path / "closing", ignore=shutil.ignore_patterns("office*"))
+    home = Home.load(root, environment_of(postgres.new_store()))
+    tables_of(home).put("cards", {b"ann": b"card"})
+    write_handover(home, successor.card.box, tmp_path / "file", quiet)
+    take(tmp_path / "file", successor, {})
+    assert tables_of(Home.load(tmp_path / "new", {})).get("cards", b"ann") == b"card"
+
+
+@pytest.mark.parametrize(("number", "records"), [(1, 61), (2, 0)])
+def test_a_recorded_handover_opens(tmp_path, number, records):
+    """Each archive has a handover file, and its successor's home."""
+    with tarfile.open(Path(__file__).with_name(f"handover-{number}.tar.xz")) as archive:
         for member in filter(tarfile.TarInfo.isfile, archive):
             path = tmp_path / member.name
             path.parent.mkdir(0o700, parents=True, exist_ok=True)
             path.touch(0o600)
             path.write_bytes(archive.extractfile(member).read())
-    assert take(tmp_path / "file", Home.load(tmp_path / "successor", {}), {}) == 61
+    assert take(tmp_path / "file", Home.load(tmp_path / "successor", {}), {}) == records
+    assert number == 1 or tables_of(Home.load(tmp_path / "new", {})).get("cards", b"ann") == b"card"
