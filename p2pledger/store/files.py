@@ -1,5 +1,6 @@
 """Handle SQLite files as a whole: copy one, or put a note in its place. Nothing here loads SQLAlchemy."""
 
+import os
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -9,6 +10,7 @@ from p2pledger.storage.files import put_private, sync_folder
 
 SIDE_FILES = ("-journal", "-wal", "-shm")
 """The suffixes of the files that SQLite keeps beside a database."""
+_CHUNK_BYTES = 1024 * 1024
 _NOTE = b"This store was moved to PostgreSQL; see store-server.json. This note keeps older programs from starting.\n"
 
 
@@ -26,10 +28,19 @@ def is_database(file: Path) -> bool:
 
 
 def leave_note(file: Path) -> None:
-    """Replace a database with a note, so that no release can create an empty one there. Raises OSError too."""
-    put_private(file, _NOTE)
-    remove_side_files(file)
-    sync_folder(file.parent)
+    """Replace a database with a note, so that no release can create an empty one there. Raises OSError too.
+
+    The database is then overwritten, because what is deleted from the store later must leave no copy on this disk.
+    """
+    with file.open("r+b" if file.exists() else "wb") as old:
+        put_private(file, _NOTE)
+        remove_side_files(file)
+        sync_folder(file.parent)
+        if (status := os.fstat(old.fileno())).st_nlink == 0:  # Another name may be somebody's backup.
+            for done in range(0, status.st_size, _CHUNK_BYTES):
+                old.write(bytes(min(_CHUNK_BYTES, status.st_size - done)))
+            old.flush()
+            os.fsync(old.fileno())
 
 
 def remove_side_files(file: Path) -> None:

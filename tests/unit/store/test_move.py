@@ -13,9 +13,11 @@ import pytest
 
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, UnusableStore
 from p2pledger.store import admin, move
+from p2pledger.store.files import leave_note
 from p2pledger.store.folder import StoreFolder
 from p2pledger.store.marker import MARKER
 from p2pledger.store.move import join_server, move_to_files, move_to_server
+from p2pledger.store.settings import Server
 from p2pledger.store.sql.database import server_database
 from p2pledger.store.store import Store
 from tests.unit.store.conftest import KEYS
@@ -68,8 +70,6 @@ def folder(tmp_path, postgres):
 
 
 def test_settings_that_lead_away_from_the_data_are_refused(tmp_path):
-    from p2pledger.store.settings import Server
-
     folder = folder_at(tmp_path, Server("postgresql://db.invalid/name", "own"))
     assert folder.checked() and without_url(folder).checked()
     opened(without_url(folder), "stand-in-ab").put("cards", CARDS)
@@ -110,6 +110,16 @@ def test_stores_move_there_and_back_and_the_old_place_refuses(folder, tmp_path):
         opened(second).check()
     assert join_server(second, pytest.fail, quiet) == []
     assert cards_in(second) == cards_in(folder) == CARDS
+
+
+def test_a_moved_file_is_overwritten_unless_it_has_another_name(tmp_path):
+    for name in ("own.db", "linked.db"):
+        (tmp_path / name).write_bytes(b"address")
+    (tmp_path / "backup").hardlink_to(tmp_path / "linked.db")
+    with (tmp_path / "own.db").open("rb") as old:
+        for name in ("own.db", "linked.db"):
+            leave_note(tmp_path / name)
+        assert (old.read(), (tmp_path / "backup").read_bytes()) == (bytes(7), b"address")
 
 
 def die_before_step(number):
