@@ -34,7 +34,7 @@ from scim2_server.utils import load_default_resource_types, load_default_schemas
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_pushed import is_valid_token
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import StoreError, Unavailable
 from p2pledger.scim.dialects import deactivates, normalise, normalised_filter
 from p2pledger.scim.storage import DatabaseStorage
 
@@ -95,7 +95,7 @@ class ScimEndpoints:
             if scheme.strip().lower() in ("bearer", "") and is_valid_token(self._tables, token):
                 return None
         except StoreError as error:
-            return _unavailable(error)
+            return unavailable_response(error)
         log.warning("scim_request_refused", status=401, reason="token")
         return self._service.error_response(
             UnauthorizedException(detail="Send the token from 'p2pledger provisioning token'.")
@@ -106,7 +106,7 @@ class ScimEndpoints:
         try:
             return self._answer(request)
         except StoreError as error:
-            return _unavailable(error)
+            return unavailable_response(error)
         except SCIMException as error:  # Its text can quote a name, so only the provider gets it.
             if not isinstance(error, NotFoundException):
                 log.warning("scim_request_refused", status=error.status, reason=error.scim_type)
@@ -139,6 +139,7 @@ def error_response(status: HTTPStatus, detail: str) -> ScimResponse:
     return ScimResponse(status, Error(status=status.value, detail=detail).model_dump())
 
 
-def _unavailable(error: StoreError) -> ScimResponse:
+def unavailable_response(error: StoreError | Unavailable) -> ScimResponse:
+    """Log a failure of the database, and return the error that makes a provider try again."""
     log.error("store_failed", error=str(error))
     return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "The server cannot use its database. Try again later.")

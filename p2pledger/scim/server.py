@@ -19,11 +19,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from p2pledger.custodian.service.database import Tables
+from p2pledger.http.health import health_routes
 from p2pledger.http.server import listen, serve_on
 from p2pledger.node.config import Address
 from p2pledger.node.systemd import run_watchdog, tell
-from p2pledger.primitives.errors import ConfigError
-from p2pledger.scim.endpoints import ScimEndpoints, error_response
+from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
+from p2pledger.scim.endpoints import ScimEndpoints, error_response, unavailable_response
 
 BODY_BYTES_MAX = 16 * 1024 * 1024
 """Enough for a group with 100,000 members."""
@@ -36,8 +37,7 @@ log = structlog.get_logger()
 def scim_app(tables: Tables, base: str) -> Starlette:
     """Return the application that serves SCIM below the URL `base`."""
     endpoints, base = ScimEndpoints(tables), base.rstrip("/")
-    # Writes take turns, so that two changes to one group do not conflict. A slow search must not delay a deactivation.
-    reading, writing, admitting = trio.CapacityLimiter(2), trio.CapacityLimiter(1), trio.CapacityLimiter(2)
+    reading, admitting = trio.CapacityLimiter(2), trio.CapacityLimiter(2)  # A slow search must not delay a write.
 
     async def answer(request: Request) -> ScimResponse:
         authorization = request.headers.get("authorization", "")
@@ -47,15 +47,22 @@ def scim_app(tables: Tables, base: str) -> Starlette:
         if isinstance(body, ScimResponse):
             return body
         asked = ScimRequest(request.method, base, path, dict(request.query_params), request.headers.items(), body)
-        limiter = reading if request.method == "GET" or path.endswith("/.search") else writing
-        return await trio.to_thread.run_sync(endpoints.answer, asked, limiter=limiter)
+        if request.method == "GET" or path.endswith("/.search"):
+            return await trio.to_thread.run_sync(endpoints.answer, asked, limiter=reading)
+        try:
+            # A PATCH reads a resource and writes it in separate steps, so the writes of all servers take turns.
+            async with tables.locks.hold("scim writes"):
+                return await trio.to_thread.run_sync(endpoints.answer, asked)
+        except (StoreError, Unavailable) as error:
+            return unavailable_response(error)
 
     async def respond(request: Request) -> Response:
         found = await answer(request)
         headers = {**found.headers, "Cache-Control": "no-store"}
         return Response(None if found.body is None else json.dumps(found.body), found.status, headers)
 
-    return Starlette(routes=[Route(urlsplit(base).path + "/{path:path}", respond, methods=_METHODS)])
+    scim = Route(urlsplit(base).path + "/{path:path}", respond, methods=_METHODS)
+    return Starlette(routes=[*health_routes(tables), scim])
 
 
 async def _read_body(request: Request) -> bytes | ScimResponse:

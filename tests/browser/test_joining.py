@@ -13,7 +13,8 @@ from playwright.sync_api import Browser, WebSocketRoute, expect
 
 from p2pledger.demo.participants import INSURER, A, B, enter
 from p2pledger.demo.staff import PEOPLE, PRACTITIONER
-from p2pledger.portal.notices.addresses import open_addresses
+from p2pledger.portal.notices.addresses import notices_location
+from p2pledger.portal.notices.old_addresses import open_addresses
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.browser.browsers import PATIENCE_MS
@@ -167,8 +168,8 @@ def test_a_recovery_code_is_announced_by_e_mail(hospital: Hospital, phone: Visit
     patient.go("This device")
     patient.press("Let the desk help")
     patient.sees("Do not let the desk help")
-    with open_addresses(stage.cluster.homes[A] / "notices", stage.organisations[A].custodian) as book:
-        book.add(stage.patient[A].did, "pat@example.org", "en", 0)
+    book = open_addresses(notices_location(stage.cluster.homes[A], None), stage.organisations[A].custodian)
+    book.add(stage.patient[A].did, "pat@example.org", "en", 0)
     with running_mailbox("starttls", tmp_path) as mailbox, ExitStack() as running:
         Office(hospital.world, mailbox, running).start()
         finds(clerk, number)

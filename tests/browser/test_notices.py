@@ -1,7 +1,6 @@
 """Notices by e-mail: the commands that an operator types, real nodes, and a real mail server with STARTTLS."""
 
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,7 +14,9 @@ import httpx2
 import pytest
 
 from p2pledger.demo.participants import A, B, enter, now_ms
-from p2pledger.portal.notices.preferences import CODES_PER_DAY, GUESSES_MAX, NoticeRequest, SignedNoticeRequest
+from p2pledger.portal.notices.addresses import NOTICES_FILE
+from p2pledger.portal.notices.codes import CODES_PER_DAY, GUESSES_MAX
+from p2pledger.portal.notices.preferences import NoticeRequest, SignedNoticeRequest
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, signed_bytes
 from p2pledger.primitives.errors import Code
@@ -113,7 +114,7 @@ class Office:
 def office(world: World, tmp_path: Path) -> Iterator[Office]:
     with running_mailbox("starttls", tmp_path) as mailbox, ExitStack() as running:
         yield Office(world, mailbox, running)
-    shutil.rmtree(world.stage.cluster.homes[A] / "notices")
+    (world.stage.cluster.homes[A] / NOTICES_FILE).unlink()
 
 
 def test_a_patient_switches_notices_on_gets_one_and_switches_them_off(
@@ -221,13 +222,13 @@ def test_only_the_patients_own_key_counts_and_only_once(world: World, office: Of
         office.signed(elsewhere, "begin", OTHER),
     ]
     assert [office.post(body).json() for body in strangers] == [{"code": Code.E_NOT_OWNER}] * len(strangers)
-    shown, unused = office.signed(pat, "show"), office.signed(pat, "end")
+    shown = office.signed(pat, "show")
     assert office.post(shown).json() == {**OFF, "address": READER}
     assert office.post(shown).json() == {"code": Code.E_NONCE}
     assert [office.post(body).status_code for body in (b"", b"{}", bytes(5_000))] == [400, 400, 413]
     office.stop()
     office.start()
-    assert office.post(unused).json() == {"code": Code.E_NONCE}
+    assert office.post(shown).json() == {"code": Code.E_NONCE}
     assert office.wishes(pat, "show") == {**OFF, "address": READER}
 
 

@@ -56,8 +56,9 @@ def serve(
         raise ConfigError(f"the token would cross the network in the clear: {listen} needs --certificate")
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
     unsaid = CaptureOptions(contacts=documents.contacts(connection, tell), partners=known)
-    capture = EpcisCaptureHandler(partial(plan, connection, unsaid), documents.now)
-    app = epcis_app(capture, EpcisQueryHandler(documents.tables(connection), documents.now), _token(token))
+    tables = documents.tables(connection)
+    capture = EpcisCaptureHandler(partial(plan, connection, unsaid), documents.now, tables)
+    app = epcis_app(capture, EpcisQueryHandler(tables, documents.now), _token(token))
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:

@@ -14,6 +14,7 @@ from p2pledger.cli.common.values import Hex
 from p2pledger.primitives.errors import ConfigError
 
 if TYPE_CHECKING:
+    from p2pledger.portal.notices.addresses import AddressBook
     from p2pledger.portal.notices.messages import Letterhead
     from p2pledger.portal.notices.smtp import MailServer, Security
 
@@ -71,6 +72,8 @@ def serve(
 
     Patients turn notices on in the portal, under "This device". The command needs the organisation's keys. It reads the
     mail server's user name and password from P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD.
+
+    Several of these services can share a store. All answer patients, and one at a time sends the notices.
     """
     from p2pledger.node.config import Address
     from p2pledger.node.monitoring.logs import configure_logs
@@ -94,13 +97,9 @@ def serve(
 @with_connection
 def end(connection: Connection, pid: bytes) -> None:
     """Delete the e-mail address of a patient who can no longer do it in the portal."""
-    from p2pledger.portal.notices.addresses import open_addresses
+    from p2pledger.portal.notices.codes import ConfirmationCodes
 
-    custodian = connection.organisation().custodian
-    with open_addresses(_folder(connection), custodian) as book:
-        had_one = book.get(pid) is not None
-        book.remove(pid)
-    connection.session.show({"deleted": had_one})
+    connection.session.show({"deleted": ConfirmationCodes(_book(connection)).end_notices(pid)})
 
 
 def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundle_s: int, listen: str) -> None:
@@ -112,13 +111,11 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
     from p2pledger.client.feed import open_feed
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.portal.app import serve_portal
-    from p2pledger.portal.notices.addresses import open_addresses
     from p2pledger.portal.notices.preferences import PreferenceHandler
     from p2pledger.portal.notices.sender import NoticeSender
     from p2pledger.portal.notices.server import notices_app
-    from p2pledger.storage.home_lock import exclusive_lock
 
-    keys, folder = connection.organisation(), _folder(connection)
+    keys, book = connection.organisation(), _book(connection)
 
     async def work(ledger: LedgerClient) -> None:
         feed = partial(
@@ -127,20 +124,21 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.schedule_check, nursery)
+            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, nursery)
             (address, *_) = await nursery.start(serve_portal, notices_app(desk), listen)
             say(f"notices: {address}")
             await sender.run()
 
-    with (
-        open_addresses(folder, keys.custodian) as book,
-        exclusive_lock(folder / "lock", "a second sender would write to each patient twice"),
-    ):
-        connection.ask(keys.account, work)
+    connection.ask(keys.account, work)
 
 
-def _folder(connection: Connection) -> Path:
-    return connection.session.home / "notices"
+def _book(connection: Connection) -> "AddressBook":
+    from p2pledger.custodian.service.database import server_of
+    from p2pledger.portal.notices.addresses import notices_location
+    from p2pledger.portal.notices.old_addresses import open_addresses
+
+    home = connection.home()
+    return open_addresses(notices_location(home.layout.root, server_of(home)), connection.organisation().custodian)
 
 
 def _login() -> tuple[str, str] | None:

@@ -1,12 +1,12 @@
 """Apply ADT messages to the patient registry, and acknowledge each only when its changes are on disk."""
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from time import time
-from typing import assert_never
+from typing import NamedTuple, assert_never
 
 import structlog
 import trio
@@ -23,10 +23,15 @@ from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld
 from p2pledger.custodian.service.patient_merges import TooManyMerged
 from p2pledger.node.config import AdtSection
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, StoreError
+from p2pledger.store.errors import StoreUnreachable
 
 APPLIED = "applied ADT messages"
-"""The table with the fingerprints of messages whose repetition could undo a later message."""
+"""The table with the fingerprints of applied messages. Those of merges, separations and deaths are kept for ever."""
+UPDATES_KEPT_MS = 7 * 24 * 3600 * 1000
+"""How long other messages are recognised. They are most of a feed, and repeating one only brings back older details."""
 _REFUSED_BY_CHAIN = (
     "the ledger refuses this change, for example because one patient has claimed both records and only she can "
     "separate them; see 'p2pledger patient show'"
@@ -35,9 +40,16 @@ _REFUSED_BY_CHAIN = (
 log = structlog.get_logger()
 
 
+class _Receipt(NamedTuple):
+    """The row that says that a message has been applied."""
+
+    name: bytes
+    expires_ms: int | None
+
+
 @dataclass(frozen=True, slots=True)
 class Receiver:
-    """One hospital's receiver of ADT messages."""
+    """One hospital's receiver of ADT messages. Any number of them can share a database."""
 
     settings: AdtSection
     patients: PatientRegistry
@@ -55,18 +67,17 @@ class Receiver:
             changes = await trio.to_thread.run_sync(changes_of, message, self.settings, today)
             await self._apply(message, changes)
         except MessageRefused as refusal:
-            await self._report(message, int(refusal.condition), str(refusal))
+            entry = self._log(message, int(refusal.condition), str(refusal))
+            if not isinstance(refusal.__cause__, StoreUnreachable):  # A second wait would only delay the answer.
+                await self._list(entry)
             return acknowledgement(message, refusal, self.now_s())
         if remark := next((one.death.remark for one in changes if isinstance(one, Update) and one.death.remark), ""):
-            await self._report(message, 0, remark)
+            await self._list(self._log(message, 0, remark))
         return acknowledgement(message, None, self.now_s(), remark)
 
     async def _apply(self, message: Message, changes: Sequence[Change]) -> None:
         try:
-            pids = await self.patients.apply(partial(_apply_once, message, changes)) if changes else []
-            is_regrouping = any(isinstance(one, Merge | Separate) for one in changes)
-            if is_refused := is_regrouping and await self.patients.is_refused_by_chain(pids):
-                await self.patients.change(lambda patients: patients.rows.delete(APPLIED, [message.fingerprint()]))
+            is_refused = bool(changes) and not await self._store(message, changes)
         except EnrolmentHeld as error:  # Asking for a retry would hold up the messages about known patients too.
             raise MessageRefused(Condition.UNKNOWN_KEY_IDENTIFIER, str(error)) from error
         except TooManyMerged as error:
@@ -80,8 +91,26 @@ class Receiver:
         if is_refused:
             raise MessageRefused(Condition.OTHER_HL7_ERROR, _REFUSED_BY_CHAIN)
 
-    async def _report(self, message: Message, condition: int, reason: str) -> None:
-        """Log a refusal, or with the condition 0 an ignored field, and list it for `adt refused`."""
+    async def _store(self, message: Message, changes: Sequence[Change]) -> bool:
+        """Apply a message unless it was applied before. Return False if the chain refuses it."""
+        receipt = self._receipt(message, changes)
+        is_regrouping = any(isinstance(one, Merge | Separate) for one in changes)
+        # Without the lock, another listener would accept a repetition while the chain is refusing the original.
+        async with self.tables.locks.hold(APPLIED, receipt.name) if is_regrouping else nullcontext():
+            pids = await self.patients.apply(partial(_apply_once, message, changes, receipt))
+            if is_refused := is_regrouping and await self.patients.is_refused_by_chain(pids):
+                await self.patients.change(lambda patients: patients.rows.delete(APPLIED, [receipt.name]))
+        return not is_refused
+
+    def _receipt(self, message: Message, changes: Sequence[Change]) -> _Receipt:
+        if not all(isinstance(one, Update) and one.death.is_deceased is None for one in changes):
+            return _Receipt(message.fingerprint(), None)
+        # After a change to adt.systems, an operator replays the feed to have further identifiers read.
+        name = sha256(encode((message.fingerprint(), sorted(self.settings.systems.items()))))
+        return _Receipt(name, self.tables.now_ms() + UPDATES_KEPT_MS)
+
+    def _log(self, message: Message, condition: int, reason: str) -> RefusedMessage:
+        """Log a refusal, or with the condition 0 an ignored field, and return its entry for `adt refused`."""
         sender, control_id, event = (
             message.checked_header(number).encode("ascii", "replace").decode() for number in (3, 10, 9)
         )
@@ -89,18 +118,19 @@ class Receiver:
             log.warning("adt_message_refused", control_id=control_id, code=condition, reason=reason)
         else:
             log.warning("adt_field_ignored", control_id=control_id, reason=reason)
-        entry = RefusedMessage(int(self.now_s() * 1000), sender, control_id, event, condition, reason)
+        return RefusedMessage(int(self.now_s() * 1000), sender, control_id, event, condition, reason)
+
+    async def _list(self, entry: RefusedMessage) -> None:
         with suppress(StoreError):  # The sender is told that, and the log has the refusal.
             await trio.to_thread.run_sync(note_refusal, self.tables, entry)
 
 
-def _apply_once(message: Message, changes: Sequence[Change], admissions: Admissions) -> list[bytes]:
+def _apply_once(message: Message, changes: Sequence[Change], receipt: _Receipt, admissions: Admissions) -> list[bytes]:
     """Apply all of a message's changes, unless it was applied before. Return the pids that they concern."""
     rows = admissions.patients.rows
-    if not all(isinstance(one, Update) and one.death.is_deceased is None for one in changes):
-        if rows.get(APPLIED, fingerprint := message.fingerprint()) is not None:
-            return []
-        rows.put(APPLIED, {fingerprint: b""})
+    if rows.get(APPLIED, receipt.name) is not None:
+        return []
+    rows.put(APPLIED, {receipt.name: b""}, receipt.expires_ms)
     return [pid for change in changes for pid in _apply_change(message, change, admissions)]
 
 

@@ -17,6 +17,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from p2pledger.http.health import health_routes
 from p2pledger.http.server import serve_at
 from p2pledger.medicines.server.capture import CAPTURE_HEADERS, EpcisCaptureHandler
 from p2pledger.medicines.server.problems import EpcisProblem, not_found, problem_of
@@ -45,7 +46,8 @@ def epcis_app(capture: EpcisCaptureHandler, query: EpcisQueryHandler, token: byt
         *(Route(f"/{one}", partial(query.members, one)) for one in RESOURCES),
         *(Route(f"/{one}/{{value:path}}/events", partial(query.events_of, one)) for one in RESOURCES),
     ]
-    inner = Starlette(routes=routes)
+    health = health_routes(capture.tables)
+    inner, public = Starlette(routes=[*health, *routes]), {one.path for one in health}
     inner.add_exception_handler(P2PLedgerError, lambda _, error: problem_of(error).response())
     inner.add_exception_handler(404, lambda _, __: not_found("resource").response())
 
@@ -55,7 +57,7 @@ def epcis_app(capture: EpcisCaptureHandler, query: EpcisQueryHandler, token: byt
                 MutableHeaders(scope=message).update(VERSIONS)
             await send(message)
 
-        await _admitted(scope, token, inner)(scope, receive, with_versions)
+        await (inner if scope.get("path") in public else _admitted(scope, token, inner))(scope, receive, with_versions)
 
     return app
 

@@ -7,6 +7,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Refused, Unavailable
+from p2pledger.store.errors import StoreUnavailable
 
 BODY_S_MAX = 120
 
@@ -39,6 +40,8 @@ def problem_of(error: Exception) -> EpcisProblem:
             return EpcisProblem(400, "ValidationException", f"{error}. {error.code.advice}")
         case InvalidInput():
             return EpcisProblem(400, "ValidationException", str(error))
+        case StoreUnavailable():
+            return EpcisProblem(503, "ImplementationException", f"{error}. Send the request again later")
         case _:
             return EpcisProblem(503 if isinstance(error, Unavailable) else 500, "ImplementationException", str(error))
 

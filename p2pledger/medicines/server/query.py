@@ -53,7 +53,6 @@ class EpcisQueryHandler:
 
     def __init__(self, tables: Tables, now: Callable[[], str]) -> None:
         self._tables, self._captured, self._now = tables, CapturedEvents(tables), now
-        self._naming = trio.Lock()
 
     def events(self, request: Request) -> Response:
         """Reply with a page of the events that match the request's parameters."""
@@ -93,12 +92,15 @@ class EpcisQueryHandler:
             read_query(named.parameters)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidInput) as error:
             raise EpcisProblem(400, "QueryValidationException", str(error)) from error
-        name, data = named.name.encode(), msgspec.json.encode(named)
-        async with self._naming:
-            if await trio.to_thread.run_sync(self._tables.get, NAMED, name):
-                raise EpcisProblem(409, "ResourceAlreadyExistsException", "a query with this name already exists")
-            await trio.to_thread.run_sync(self._tables.put, NAMED, {name: data})
+        data = msgspec.json.encode(named)
+        await trio.to_thread.run_sync(self._add, named.name.encode(), data)
         return Response(data, 201, {"Location": f"/queries/{named.name}"}, "application/json")
+
+    def _add(self, name: bytes, data: bytes) -> None:
+        with self._tables.transaction() as rows:
+            if rows.get(NAMED, name):
+                raise EpcisProblem(409, "ResourceAlreadyExistsException", "a query with this name already exists")
+            rows.put(NAMED, {name: data})
 
     def definitions(self, request: Request) -> Response:
         """List the named queries."""

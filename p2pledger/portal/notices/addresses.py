@@ -1,22 +1,30 @@
-"""Store the confirmed addresses of patients who want notices, and the last log line that each was notified of."""
+"""Store the confirmed addresses of patients who want notices, and the last log line that each was notified of.
 
-import sqlite3
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+They have a store of their own, because a backup of the custodian's must not bring back a deleted address.
+"""
+
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from pathlib import Path
-from typing import Any
 
-from p2pledger.client.encryption import decrypt, encrypt
-from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.storage.files import make_private_folder
-from p2pledger.wallet.keyring import Custodian
+import trio
+from msgspec.structs import replace
 
-_TABLE = """CREATE TABLE IF NOT EXISTS patients (
-    pid BLOB PRIMARY KEY, nonce BLOB, address BLOB, language TEXT, told INTEGER, mailed_s REAL
-) WITHOUT ROWID"""
-_WARNINGS = "CREATE TABLE IF NOT EXISTS warnings (pid BLOB, recovery BLOB, PRIMARY KEY (pid, recovery)) WITHOUT ROWID"
+from p2pledger.moved import names_of
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.store.keys import ROW_BYTES_MAX
+from p2pledger.store.rows import Rows
+from p2pledger.store.settings import Location, Server
+from p2pledger.store.store import Store
+
+NOTICES_FILE = "notices.db"
+ADDRESSES = "addresses"
+_NEW = "new addresses"
+
+
+def notices_location(home: Path, server: Server | None) -> Location:
+    """Return where a home's notice service has its store. The file's journal mode leaves no deleted value behind."""
+    return Location(home / NOTICES_FILE, server, journal="rollback")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,77 +39,73 @@ class Addressee:
     """When the last notice was sent, in seconds since the Unix epoch."""
 
 
-class AddressBook:
-    """The addresses, encrypted with a key derived from the organisation's box key. Methods can raise StoreError."""
+class AddressRow(Record, frozen=True):
+    """An `Addressee` in the store, with the recoveries of which they have been warned."""
 
-    def __init__(self, store: sqlite3.Connection, custodian: Custodian) -> None:
-        self._store = store
-        self._key = blake2b(b"addresses", key=custodian.handle_key, digest_size=32, person=b"p2pl/notices/1").digest()
+    address: str
+    language: str
+    notified_line: int
+    mailed_ms: int = 0
+    warned_of: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AddressBook:
+    """The addresses, by pid. Methods raise StoreError, and the plain ones block."""
+
+    store: Store
 
     def get(self, pid: bytes) -> Addressee | None:
         """Return a patient's entry, or None if they do not want notices."""
-        rows = self._run("SELECT nonce, address, language, told, mailed_s FROM patients WHERE pid = ?", pid)
-        if not rows:
-            return None
-        nonce, sealed, language, line, mailed_s = rows[0]
-        try:
-            return Addressee(decrypt(self._key, nonce, sealed, pid).decode(), language, line, mailed_s)
-        except InvalidInput as error:
-            raise StoreError(
-                "cannot decrypt the addresses for notices: the file was modified, or belongs to another organisation"
-            ) from error
+        row = _decoded(self.store.get(ADDRESSES, pid))
+        return None if row is None else Addressee(row.address, row.language, row.notified_line, row.mailed_ms / 1000)
 
     def progress(self) -> dict[bytes, int]:
         """Return the last line that needs no notice, for every patient."""
-        return dict(self._run("SELECT pid, told FROM patients"))
+        return {pid: decode(AddressRow, data, ROW_BYTES_MAX).notified_line for pid, data in self.store.all(ADDRESSES)}
 
     def add(self, pid: bytes, address: str, language: str, line: int) -> None:
-        """Add a patient, or change their address. A change of address keeps any notice that is still due."""
-        self._run(
-            "INSERT INTO patients VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (pid) DO UPDATE "
-            "SET nonce = excluded.nonce, address = excluded.address, language = excluded.language",
-            *(pid, *encrypt(self._key, address.encode(), pid), language, line),
-        )
+        """Do `add_address` in a transaction of its own."""
+        with self.store.transaction() as rows:
+            add_address(rows, pid, AddressRow(address, language, line))
+
+    async def announce_new(self, on_new: Callable[[bytes], None]) -> None:
+        """Pass on the patients who were added since the last call. Only the sender may call this."""
+        queue = self.store.queue(_NEW)
+        while items := await trio.to_thread.run_sync(queue.peek):
+            for item in items:
+                on_new(item.value)
+            await trio.to_thread.run_sync(queue.delete, items)
 
     def advance(self, pid: bytes, line: int, mailed_s: float) -> None:
         """Record that a patient has been notified up to a line. Do nothing if they were removed meanwhile."""
-        self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", line, mailed_s, pid)
+        mailed_ms = int(mailed_s * 1000)
+        self._change(pid, lambda row: replace(row, notified_line=max(row.notified_line, line), mailed_ms=mailed_ms))
 
     def warned_of(self, pid: bytes) -> set[bytes]:
         """Return the recoveries of which a patient has been warned."""
-        return {recovery for (recovery,) in self._run("SELECT recovery FROM warnings WHERE pid = ?", pid)}
+        row = _decoded(self.store.get(ADDRESSES, pid))
+        return set() if row is None else set(row.warned_of)
 
     def add_warning(self, pid: bytes, recovery: bytes) -> None:
         """Record that a patient has been warned of a recovery. Do nothing if they were removed meanwhile."""
-        self._run("INSERT OR IGNORE INTO warnings SELECT pid, ? FROM patients WHERE pid = ?", recovery, pid)
+        self._change(pid, lambda row: replace(row, warned_of=tuple(sorted({*row.warned_of, recovery}))))
 
-    def remove(self, pid: bytes) -> None:
-        """Delete a patient's entry, and overwrite its bytes in the file."""
-        self._run("DELETE FROM patients WHERE pid = ?", pid)
-        self._run("DELETE FROM warnings WHERE pid = ?", pid)
-
-    def _run(self, statement: str, *values: object) -> list[Any]:
-        try:
-            return self._store.execute(statement, values).fetchall()
-        except sqlite3.Error as error:
-            raise StoreError(f"addresses for notices: {error}") from error
+    def _change(self, pid: bytes, change: Callable[[AddressRow], AddressRow]) -> None:
+        with self.store.transaction() as rows:
+            if (row := _decoded(rows.get(ADDRESSES, pid))) is not None:
+                rows.put(ADDRESSES, {pid: encode(change(row))})
 
 
-@contextmanager
-def open_addresses(folder: Path, custodian: Custodian) -> Iterator[AddressBook]:
-    """Open the address book. Several processes may do so at once, and every change is durable immediately.
+def add_address(rows: Rows, pid: bytes, new: AddressRow) -> None:
+    """Add a patient, or change their address, and tell the sender. A change keeps any notice that is still due."""
+    old = _decoded(rows.get(ADDRESSES, pid))
+    rows.put(ADDRESSES, {pid: encode(new if old is None else replace(old, address=new.address, language=new.language))})
+    rows.queue(_NEW).append([pid])
 
-    Raises ConfigError or StoreError.
-    """
-    make_private_folder(folder)
-    path = folder / "addresses.db"
-    with ExitStack() as stack:
-        try:
-            store = stack.enter_context(closing(sqlite3.connect(path, isolation_level=None)))
-            path.chmod(0o600)
-            store.execute("PRAGMA secure_delete = ON")
-            store.execute(_TABLE)
-            store.execute(_WARNINGS)
-        except (sqlite3.Error, OSError) as error:
-            raise StoreError(f"{path}: {error}") from error
-        yield AddressBook(store, custodian)
+
+def _decoded(data: bytes | None) -> AddressRow | None:
+    return None if data is None else decode(AddressRow, data, ROW_BYTES_MAX)
+
+
+__getattr__ = names_of(__name__)

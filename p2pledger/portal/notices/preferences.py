@@ -1,17 +1,15 @@
 """Handle patients' requests to show, turn on or turn off their notices.
 
-Each request is signed with the patient's current key on the chain. The signature covers a single-use challenge from
-this process, so a request cannot be replayed.
+Each request is signed with the patient's current key on the chain. The signature covers a single-use challenge, so a
+request cannot be replayed. Any process of the service can take any request.
 """
 
 import secrets
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 import structlog
 import trio
-from cachetools import LRUCache
 from msgspec import Meta
 
 from p2pledger.client.ledger import LedgerClient
@@ -21,28 +19,25 @@ from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.i18n import LANGUAGES
 from p2pledger.moved import names_of
 from p2pledger.portal.notices.addresses import AddressBook
+from p2pledger.portal.notices.challenges import Challenges
+from p2pledger.portal.notices.codes import ConfirmationCodes, Unconfirmed
 from p2pledger.portal.notices.messages import Letterhead
-from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.notices.sender import log_length
 from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, RecipientRefused, is_mail_address
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, verify
-from p2pledger.primitives.errors import Code, Refused, Unavailable
+from p2pledger.primitives.errors import Code, Refused, StoreError, Unavailable
 from p2pledger.primitives.ids import Bytes16, Signature
 
 _log = structlog.get_logger()
 NOTICE_REQUEST_BYTES_MAX = 2_048
-CHALLENGE_S, CHALLENGES_MAX = 120.0, 10_000
-CODE_DIGITS, CODE_S, GUESSES_MAX = 6, 3600.0, 5
-CODES_PER_DAY = 3
-"""The limit per patient and per address, so that nobody can use the hospital to flood somebody's mailbox."""
+CODE_DIGITS = 6
 CODE_WAIT_S = 20.0
 """How long a request waits for the mail server to accept a code.
 
 It must be well below the relay's `REPLY_TIMEOUT_S`.
 """
-_DAY_S = 86_400.0
 
 Problem = Literal["address", "code", "often"]
 
@@ -77,16 +72,12 @@ class NoticeState:
 
 
 @dataclass(slots=True)
-class _Unconfirmed:
-    """An address that awaits confirmation. It is kept only in memory."""
+class _Attempt:
+    """An attempt to send a code."""
 
-    address: str
-    language: str
-    code: str
-    until: float
-    guesses: int = 0
-    attempted: trio.Event = field(default_factory=trio.Event)
-    """Set when the attempt to send the code has ended."""
+    pid: bytes
+    unconfirmed: Unconfirmed
+    ended: trio.Event = field(default_factory=trio.Event)
     error: Unavailable | None = None
 
 
@@ -99,37 +90,33 @@ class PreferenceHandler:
     book: AddressBook
     server: MailServer
     letterhead: Letterhead
-    on_confirmed: Callable[[bytes], None]
-    """Called with the pid of each patient who confirms an address."""
     nursery: trio.Nursery
     """Runs the tasks that send codes, which outlive their requests when the mail server is slow."""
-    _challenges: LRUCache[bytes, float] = field(default_factory=lambda: LRUCache(CHALLENGES_MAX))
-    _unconfirmed: dict[bytes, _Unconfirmed] = field(default_factory=dict)
-    _codes: WindowRateLimiter = field(default_factory=lambda: WindowRateLimiter(CODES_PER_DAY, _DAY_S))
+
+    @property
+    def _codes(self) -> ConfirmationCodes:
+        return ConfirmationCodes(self.book)
 
     def challenge(self) -> bytes:
         """Issue a challenge that is valid for one request."""
-        challenge = secrets.token_bytes(16)
-        self._challenges[challenge] = trio.current_time() + CHALLENGE_S
-        return challenge
+        return Challenges(self.book.store).issue()
 
     async def answer(self, data: bytes) -> NoticeState:
         """Carry out a signed request and return the patient's resulting state.
 
         Raises InvalidInput if it is malformed, and Refused with E_NONCE (unknown or expired challenge), E_NOT_OWNER or
-        E_FROZEN. Errors from the nodes and the mail server propagate.
+        E_FROZEN. Errors from the nodes, the store and the mail server propagate.
         """
         request = await self._authenticate(decode(SignedNoticeRequest, data, NOTICE_REQUEST_BYTES_MAX))
-        now, problem = trio.current_time(), None
-        self._unconfirmed = {pid: one for pid, one in self._unconfirmed.items() if one.until > now}
+        problem = None
         if request.action == "begin":
             problem = await self._begin(request)
         elif request.action == "confirm":
             problem = await self._confirm(request)
         elif request.action == "end":
-            self._unconfirmed.pop(request.pid, None)
-            self.book.remove(request.pid)
-        known, waiting = self.book.get(request.pid), self._unconfirmed.get(request.pid)
+            await trio.to_thread.run_sync(self._codes.end_notices, request.pid)
+        known = await trio.to_thread.run_sync(self.book.get, request.pid)
+        waiting = await trio.to_thread.run_sync(self._codes.awaited, request.pid)
         return NoticeState(known.address if known else None, waiting.address if waiting else None, problem)
 
     async def _authenticate(self, signed: SignedNoticeRequest) -> NoticeRequest:
@@ -137,13 +124,15 @@ class PreferenceHandler:
 
         An unknown pid and a wrong key get the same refusal, so that an outsider cannot learn who is a patient here.
         """
-        request = signed.request
-        if self._challenges.pop(request.challenge, float("-inf")) < trio.current_time():
+        request, challenges = signed.request, Challenges(self.book.store)
+        if not challenges.is_current(request.challenge):
             raise Refused(Code.E_NONCE)
         key = await self._key_of(request.pid)
         message = signed_bytes(Domain.NOTICE_WISH, self.ledger.founding.chain, encode(request))
         if key is None or request.organisation != self.organisation or not verify(key, message, signed.signature):
             raise Refused(Code.E_NOT_OWNER)
+        if not await trio.to_thread.run_sync(challenges.use, request.challenge):
+            raise Refused(Code.E_NONCE)
         if await self._is_frozen(request.pid):  # Somebody who has stolen the key must not be able to turn notices off.
             raise Refused(Code.E_FROZEN)
         return request
@@ -164,57 +153,52 @@ class PreferenceHandler:
         return decode(Guardianship, data, limits.STATE_VALUE_BYTES_MAX).frozen_at(self.ledger.time.now_ms())
 
     async def _begin(self, request: NoticeRequest) -> Problem | None:
-        address, now = request.text, trio.current_time()
+        pid, address = request.pid, request.text
         if not is_mail_address(address):
             return "address"
-        mailbox = hash(address.lower())  # Keep only a hash, so that a deleted address does not stay in memory.
-        if not self._codes.take(request.pid, now) or not self._codes.take(mailbox, now):
+        if not await trio.to_thread.run_sync(self._codes.take_allowance, pid, address):
             return "often"
         language = request.language if request.language in LANGUAGES else "en"
         code = f"{secrets.randbelow(10**CODE_DIGITS):0{CODE_DIGITS}}"
-        pending = _Unconfirmed(address, language, code, now + CODE_S)
-        self.nursery.start_soon(self._send_code, request.pid, mailbox, pending)
+        attempt = _Attempt(pid, self._codes.new(address, language, code))
+        self.nursery.start_soon(self._send_code, attempt)
         with trio.move_on_after(CODE_WAIT_S):
-            await pending.attempted.wait()
-        if isinstance(pending.error, RecipientRefused):
+            await attempt.ended.wait()
+        if attempt.error is None:  # If the server is only slow, the code must be valid when it arrives.
+            await trio.to_thread.run_sync(self._codes.keep, pid, attempt.unconfirmed)
+        if attempt.error is None:
+            return None
+        await trio.to_thread.run_sync(self._codes.withdraw, pid, attempt.unconfirmed)  # It may have failed just now.
+        if isinstance(attempt.error, RecipientRefused):
             return "address"
-        if pending.error is not None:
-            raise pending.error
-        # If the server is only slow, the code is on its way and must be valid when it arrives.
-        self._unconfirmed[request.pid] = pending
-        return None
+        raise attempt.error
 
-    async def _send_code(self, pid: bytes, mailbox: int, pending: _Unconfirmed) -> None:
-        """Send a confirmation code, and record in `pending` how that went."""
+    async def _send_code(self, attempt: _Attempt) -> None:
+        """Send a confirmation code, and record in `attempt` how that went."""
+        wanted = attempt.unconfirmed
         try:
-            await self.server.send(self.letterhead.code(pending.address, pending.language, pending.code))
+            await self.server.send(self.letterhead.code(wanted.address, wanted.language, wanted.code))
         except DeliveryUnconfirmed as error:
             _log.warning("code_unconfirmed", cause=str(error))
         except Unavailable as error:
-            pending.error = error
-            if isinstance(error, RecipientRefused):
-                _log.warning("code_refused", cause=str(error))
-            else:
-                self._codes.refund(pid)
-                self._codes.refund(mailbox)
-            if self._unconfirmed.get(pid) is pending:  # The request has already been answered.
-                del self._unconfirmed[pid]
-                _log.warning("code_not_sent", cause=str(error))
-        pending.attempted.set()
+            attempt.error = error
+            try:
+                await self._take_back(attempt)
+            except StoreError as failure:  # The code and the allowance expire by themselves.
+                _log.error("store_failed", error=str(failure))
+        attempt.ended.set()
+
+    async def _take_back(self, attempt: _Attempt) -> None:
+        if await trio.to_thread.run_sync(self._codes.withdraw, attempt.pid, attempt.unconfirmed):
+            _log.warning("code_not_sent", cause=str(attempt.error))  # The request has already been answered.
+        if isinstance(attempt.error, RecipientRefused):
+            _log.warning("code_refused", cause=str(attempt.error))
+        else:
+            await trio.to_thread.run_sync(self._codes.refund_allowance, attempt.pid, attempt.unconfirmed.address)
 
     async def _confirm(self, request: NoticeRequest) -> Problem | None:
-        length = await log_length(self.ledger, request.pid)
-        waiting = self._unconfirmed.pop(request.pid, None)
-        if waiting is None:
-            return "code"
-        if not secrets.compare_digest("".join(request.text.split()).encode(), waiting.code.encode()):
-            waiting.guesses += 1
-            if waiting.guesses < GUESSES_MAX:
-                self._unconfirmed[request.pid] = waiting
-            return "code"
-        self.book.add(request.pid, waiting.address, waiting.language, length)
-        self.on_confirmed(request.pid)
-        return None
+        code, length = "".join(request.text.split()), await log_length(self.ledger, request.pid)
+        return None if await trio.to_thread.run_sync(self._codes.confirm, request.pid, code, length) else "code"
 
 
 __getattr__ = names_of(__name__)

@@ -29,11 +29,5 @@ class WindowRateLimiter:
             self._used.popitem(last=False)
         return True
 
-    def refund(self, key: Hashable) -> None:
-        """Refund a use, because the action did not happen."""
-        if key in self._used:
-            since_s, times = self._used[key]
-            self._used[key] = since_s, max(0, times - 1)
-
 
 __getattr__ = names_of(__name__)

@@ -3,11 +3,14 @@
 Whether a notice is due follows from the log itself: its length is compared with the last line that the patient was
 notified of. The event feed only says which log to check right away. So no notice is lost while this process, a node or
 the mail server is down. If this process stops while it is sending a notice, that notice may be sent twice.
+
+Only the process that holds the store's lock sends. What it keeps in memory is rebuilt by whoever takes over.
 """
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
+from functools import partial
 from time import time
 
 import structlog
@@ -25,16 +28,20 @@ from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.identity.recovery import RecoveryStarted
 from p2pledger.moved import names_of
 from p2pledger.network.feed_api import Cursor
-from p2pledger.portal.notices.addresses import AddressBook
+from p2pledger.portal.notices.addresses import AddressBook, Addressee
+from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, OutgoingMail, RecipientRefused
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import Height
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.store.errors import StoreUnavailable
 
 _log = structlog.get_logger()
 SWEEP_S = 3600.0
 """How often all logs are checked, in case the feed missed an event."""
+NEW_ADDRESSES_S, PURGE_S = 1.0, 60.0
+"""How often the sender looks for newly confirmed addresses, and deletes those that were not confirmed in time."""
 RETRY_FIRST_S, RETRY_MAX_S = 1.0, 60.0
 REFUSED_RETRY_S = 900.0
 """How long to wait before retrying a notice that the mail server refused or did not confirm.
@@ -84,6 +91,8 @@ class NoticeSender:
     letterhead: Letterhead
     bundle_s: float
     _due: dict[bytes, _Due] = field(default_factory=dict)
+    _subscribers: set[bytes] = field(default_factory=set)
+    """Every patient who has an address, so that the accesses to all others cost no query. It may have more."""
     _woken: trio.Event = field(default_factory=trio.Event)
     _unconfirmed: set[bytes] = field(default_factory=set)
     """The patients whose last notice the mail server received but never confirmed."""
@@ -100,15 +109,45 @@ class NoticeSender:
         self._woken.set()
 
     async def run(self) -> None:
-        """Send notices until cancelled. Raises StoreError."""
+        """Wait until no other process sends notices, and then send them until cancelled. Raises StoreError."""
+        await self.book.store.locks.run_single("sender", self._lead)
+
+    async def _lead(self) -> None:
+        _log.info("notice_sender_started")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._deliver)
+            nursery.start_soon(self._watch_addresses)
             while True:
                 try:
                     await self._follow()
+                except StoreUnavailable:
+                    await trio.sleep(RETRY_FIRST_S)  # `_watch_addresses` reports it.
                 except FAULTS as error:
                     _log.warning("notices_without_ledger", cause=type(error).__name__)
                     await trio.sleep(5 * RETRY_FIRST_S)
+
+    async def _watch_addresses(self) -> None:
+        """Check the log of each patient who confirms an address, whichever process has stored it.
+
+        A short outage of the store must not cancel a notice that is being sent. A long one costs the lock.
+        """
+        purge_at, is_failing = trio.current_time(), False
+        while True:
+            try:
+                await self.book.announce_new(self._subscribe)
+                if trio.current_time() >= purge_at:
+                    await trio.to_thread.run_sync(ConfirmationCodes(self.book).purge)
+                    purge_at = trio.current_time() + PURGE_S
+                is_failing = False
+            except StoreUnavailable as error:
+                if not is_failing:
+                    _log.error("store_failed", error=str(error))
+                is_failing = True
+            await trio.sleep(NEW_ADDRESSES_S)
+
+    def _subscribe(self, pid: bytes) -> None:
+        self._subscribers.add(pid)
+        self.schedule_check(pid)
 
     async def _follow(self) -> None:
         """Check all logs, and then follow the feed.
@@ -116,7 +155,9 @@ class NoticeSender:
         The feed's starting point is fixed before the logs are checked, so no access can fall between the two.
         """
         start = Cursor(Height((await self.ledger.status()).executed + 1), 0)
-        for pid, notified_line in self.book.progress().items():
+        progress = await trio.to_thread.run_sync(self.book.progress)
+        self._subscribers.update(progress)
+        for pid, notified_line in progress.items():
             if await self._unwarned(pid):
                 self.warn(pid)
             elif await log_length(self.ledger, pid) > notified_line:
@@ -124,7 +165,7 @@ class NoticeSender:
         with trio.move_on_after(SWEEP_S):
             async with self.feed(start) as notices:
                 async for notice in notices:
-                    if isinstance(notice.event, AccessDecided) and self.book.get(notice.event.pid) is not None:
+                    if isinstance(notice.event, AccessDecided) and notice.event.pid in self._subscribers:
                         self.schedule_check(notice.event.pid, notice.event.sequence)
                     elif isinstance(notice.event, RecoveryOffered | RecoveryStarted):
                         self.warn(notice.event.pid)
@@ -164,35 +205,39 @@ class NoticeSender:
                 return pid
 
     async def _unwarned(self, pid: bytes) -> set[bytes]:
-        return await pending_recoveries(self.ledger, pid) - self.book.warned_of(pid)
+        pending = await pending_recoveries(self.ledger, pid)
+        return pending and pending - await trio.to_thread.run_sync(self.book.warned_of, pid)
+
+    async def _addressee(self, pid: bytes) -> Addressee | None:
+        return await trio.to_thread.run_sync(self.book.get, pid)
 
     async def _warn_of_recoveries(self, pid: bytes) -> None:
         """Send one warning for each recovery. These are never bundled, because the time to object is limited."""
-        for recovery in await self._unwarned(pid) if self.book.get(pid) else ():
-            if (known := self.book.get(pid)) is not None:
+        for recovery in await self._unwarned(pid) if await self._addressee(pid) else ():
+            if (known := await self._addressee(pid)) is not None:
                 is_confirmed = await self._send(pid, self.letterhead.warning(known.address, known.language))
-                self.book.add_warning(pid, recovery)
+                await _record(partial(self.book.add_warning, pid, recovery))
                 if is_confirmed:
                     _log.info("notice_sent")
 
     async def _notify(self, pid: bytes, line: int) -> float | None:
         """Send a notice if one is due. Return the seconds until the next check, or None if none is needed."""
-        known = self.book.get(pid)
+        known = await self._addressee(pid)
         if known is None:
             return None
         if 0 <= (since_s := time() - known.mailed_s) < self.bundle_s:
             return self.bundle_s - since_s
         length = await log_length(self.ledger, pid)
         needs_notice = await self._has_foreign_access(pid, known.notified_line, length)
-        if self.book.get(pid) != known:  # The patient changed or removed the address while we queried the node.
+        if await self._addressee(pid) != known:  # The patient changed the address while we queried the node.
             return 0.0
         if needs_notice:
             is_confirmed = await self._send(pid, self.letterhead.notice(known.address, known.language))
-            self.book.advance(pid, length, time())
+            await _record(partial(self.book.advance, pid, length, time()))
             if is_confirmed:
                 _log.info("notice_sent")
         elif length > known.notified_line:
-            self.book.advance(pid, length, known.mailed_s)
+            await _record(partial(self.book.advance, pid, length, known.mailed_s))
         return None if length >= line else 5 * RETRY_FIRST_S
 
     async def _send(self, pid: bytes, mail: OutgoingMail) -> bool:
@@ -219,6 +264,15 @@ class NoticeSender:
             if line is None or not ((entry := decode_line(line)).basis == "owner" or is_close(entry)):
                 return True
         return False
+
+
+async def _record(write: Callable[[], None]) -> None:
+    """Store what has been sent, waiting for the store if necessary. Giving up would send the notice again."""
+    while True:
+        try:
+            return await trio.to_thread.run_sync(write)
+        except StoreUnavailable:
+            await trio.sleep(RETRY_FIRST_S)
 
 
 __getattr__ = names_of(__name__)

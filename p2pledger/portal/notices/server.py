@@ -9,11 +9,13 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from p2pledger.client.requests import FAULTS
+from p2pledger.http.health import health_routes
 from p2pledger.portal.notices.preferences import PreferenceHandler
 from p2pledger.portal.notices.relay import NO_STORE, PATH, read_short_body
-from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+from p2pledger.primitives.errors import InvalidInput, Refused, Rejected, StoreError
 
 _log = structlog.get_logger()
+_TRY_LATER = "the ledger, the database or the mail server is unavailable; try again later"
 
 
 def notices_app(handler: PreferenceHandler) -> Starlette:
@@ -33,10 +35,11 @@ def notices_app(handler: PreferenceHandler) -> Starlette:
             return JSONResponse(asdict(await handler.answer(body)), headers=NO_STORE)
         except Refused as error:
             return JSONResponse({"code": int(error.code)}, 403)
-        except FAULTS as error:
+        except (*FAULTS, StoreError) as error:
             if isinstance(error, InvalidInput) and not isinstance(error, Rejected):
                 return Response(status_code=400)
             _log.warning("wish_unanswered", cause=str(error))
-            return Response(status_code=503)
+            return JSONResponse({"error": _TRY_LATER}, 503, NO_STORE)
 
-    return Starlette(routes=[Route(PATH, offer), Route(PATH, take, methods=["POST"])])
+    routes = [Route(PATH, offer), Route(PATH, take, methods=["POST"])]
+    return Starlette(routes=[*routes, *health_routes(handler.book.store)])

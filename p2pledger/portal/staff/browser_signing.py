@@ -15,7 +15,8 @@ from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.network.api import Hello
 from p2pledger.portal.registration_requests import BrowserTransaction
-from p2pledger.portal.staff.confirmations import Confirmation, Confirmations
+from p2pledger.portal.staff.confirmation_rows import Confirmation
+from p2pledger.portal.staff.confirmations import Confirmations
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.vault_client import VaultSession
 from p2pledger.primitives.errors import Code, InvalidInput, Refused

@@ -34,7 +34,8 @@ from p2pledger.http.portal_wire import (
     Target,
 )
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
-from p2pledger.portal.staff.confirmations import Confirmation, require_patient
+from p2pledger.portal.staff.confirmation_rows import Confirmation
+from p2pledger.portal.staff.confirmations import require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
@@ -145,7 +146,7 @@ class ChartLookup:
 
         For our own patients that is everything, including the name if the reader may see any of the chart.
         """
-        pid, employer, confirmation = patient.did, self.requests.employer, self._confirmation(person, call)
+        pid, employer, confirmation = patient.did, self.requests.employer, await self._confirmation(person, call)
         if confirmation is not None:
             require_patient(confirmation, pid)
         place = ChartPlace(patient.organisation.hex(), pid.hex())
@@ -169,7 +170,7 @@ class ChartLookup:
     async def read(self, person: SignedIn, call: GatewayCall) -> bytes:
         """Return the gateway's encoded `PortalAnswer`. The gateway applies the consents and logs the access."""
         await self.requests.require_entitled(person, call.key, call.purpose, call.reason)
-        confirmation = self._confirmation(person, call)
+        confirmation = await self._confirmation(person, call)
         colleague = None if confirmation is None else await self._colleague(person, call, confirmation)
         return await self._send(person, call, call.target, colleague)
 
@@ -179,10 +180,10 @@ class ChartLookup:
         patient = await employer.patient(pid.hex())
         return await self._name_of(patient.organisation), await self._identifier(employer.people, pid)
 
-    def _confirmation(self, person: SignedIn, call: ChartCall) -> Confirmation | None:
+    async def _confirmation(self, person: SignedIn, call: ChartCall) -> Confirmation | None:
         if call.confirmation is None:
             return None
-        return self.requests.confirmations.require_confirmed(call.confirmation, person, call.key, call.purpose)
+        return await self.requests.confirmations.require_confirmed(call.confirmation, person, call.key, call.purpose)
 
     async def _colleague(self, person: SignedIn, call: ChartCall, confirmation: Confirmation) -> PortalColleague:
         """Describe a confirmation to the gateway, which then shows no other patient's records."""
@@ -190,7 +191,7 @@ class ChartLookup:
         patient = None if system is None else await self._identifier(system, confirmation.wanted.pid)
         if patient is None:
             raise Rejected(Code.E_COSIGNERS, "your colleague has confirmed this for a patient whom the gateway lacks")
-        return PortalColleague(confirmation.colleague, patient, int(confirmation.second_factor_s))
+        return PortalColleague(confirmation.colleague, patient, confirmation.second_factor_s)
 
     async def _need(self, person: SignedIn, call: ChartCall, pid: bytes) -> object:
         cosigners = Cosigners(self.requests.employer, self.requests.devices)

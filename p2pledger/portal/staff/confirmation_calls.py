@@ -10,14 +10,14 @@ from typing import Annotated
 
 import msgspec
 import structlog
-import trio
 from msgspec import Meta
 from starlette.requests import Request
 
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.chart_lookup import ChartLookup
-from p2pledger.portal.staff.confirmations import Confirmation, Confirmations, WantedAccess
+from p2pledger.portal.staff.confirmation_rows import Confirmation, WantedAccess
+from p2pledger.portal.staff.confirmations import Confirmations
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Signature
@@ -88,58 +88,58 @@ class ConfirmationCalls:
         await self._require_practitioner(person, body)
         if await employer.employee(body.colleague) is None:
             raise Rejected(Code.E_NOT_FOUND, "this colleague is not on the staff list")
-        wanted = WantedAccess(person, body.key, (await employer.patient(body.pid)).did, body.purpose)
-        return self._confirmations.ask(wanted, body.colleague).id
+        pid = (await employer.patient(body.pid)).did
+        wanted = WantedAccess(person.subject, person.name, body.key, pid, body.purpose)
+        return (await self._confirmations.ask(wanted, body.colleague)).id
 
     async def _state(self, person: SignedIn, request: Request) -> object:
-        found = self._confirmations.of_reader(person, (await read_body(request, _About)).id)
+        found = await self._confirmations.of_reader(person, (await read_body(request, _About)).id)
         return "ended" if found is None else found.state
 
     async def _withdraw(self, person: SignedIn, request: Request) -> None:
-        self._confirmations.withdraw(person, (await read_body(request, _About)).id)
+        await self._confirmations.withdraw(person, (await read_body(request, _About)).id)
 
     # The colleague
 
     async def _inbox(self, person: SignedIn, request: Request) -> object:
         body = await read_body(request, _Poll)
         await self._require_practitioner(person, body)
-        with trio.move_on_after(_POLL_S):
-            await self._confirmations.wait_for_change(body.version)
-        version, asked = self._confirmations.version, self._confirmations.asked_of(person)
+        inbox = await self._confirmations.inbox(person, body.version, _POLL_S)
         return {
-            "version": version,
+            "version": inbox.version,
             "hasFreshFactor": person.has_fresh_factor(time.time()),
-            "requests": [await self._described(one, body.key) for one in asked],
+            "requests": [await self._described(one, body.key) for one in inbox.confirmations],
         }
 
     async def _described(self, confirmation: Confirmation, device: AccountKey) -> dict[str, object]:
         """Describe a request to the colleague, who needs no permission of the patient and so learns no name."""
         wanted, is_here = confirmation.wanted, confirmation.signer == device
-        drafts = [one.draft for one in confirmation.unsigned.values() if is_here]
+        requests = [one for one in confirmation.requests if is_here and one.signer == device]
         hospital, number = await self.charts.place_of(wanted.pid)
         return {
             "id": confirmation.id,
-            "reader": wanted.reader.name,
+            "reader": wanted.reader_name,
             "account": wanted.account.hex(),
             "pid": wanted.pid.hex(),
             "hospital": hospital,
             "number": number,
             "purpose": wanted.purpose,
             "isConfirmed": is_here,
-            "endsMs": int(confirmation.ends_s * 1000),
-            "unsigned": [[one.body_bytes.hex(), one.operations_bytes.hex()] for one in drafts],
-            "questions": [one.hex() for one in confirmation.questions if is_here],
+            "endsMs": confirmation.ends_ms,
+            "unsigned": [[one.body.hex(), one.operations.hex()] for one in requests if one.operations is not None],
+            "questions": [one.body.hex() for one in requests if one.operations is None],
         }
 
     async def _confirm(self, person: SignedIn, request: Request) -> None:
         body = await read_body(request, _About)
         await self._require_practitioner(person, body)
-        self._confirmations.confirm(person, body.id, body.key)
+        await self._confirmations.confirm(person, body.id, body.key)
         log.info("access_confirmed")
 
     async def _decline(self, person: SignedIn, request: Request) -> None:
-        self._confirmations.decline(person, (await read_body(request, _About)).id)
+        await self._confirmations.decline(person, (await read_body(request, _About)).id)
 
     async def _sign(self, person: SignedIn, request: Request) -> None:
         body = await read_body(request, _Signed)
-        self._confirmations.sign(person, body.id, bytes.fromhex(body.body), Signature(bytes.fromhex(body.signature)))
+        signature = Signature(bytes.fromhex(body.signature))
+        await self._confirmations.sign(person, body.id, bytes.fromhex(body.body), signature)

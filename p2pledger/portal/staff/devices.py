@@ -9,7 +9,7 @@ An emergency cannot wait for an operator, so a fresh second factor admits a new 
 
 import dataclasses
 import time
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import Literal
 
 import structlog
@@ -76,9 +76,8 @@ class StaffDevices:
 
     def __init__(self, employer: Employer) -> None:
         self._employer = employer
-        self._changing = trio.Lock()
         self.changed = trio.Event()
-        """Set, and replaced by a new event, when a device is approved or ended."""
+        """Set, and replaced by a new event, when this server has approved or ended a device."""
 
     async def all(self) -> list[StaffDevice]:
         """Return all devices, including ended ones, newest first."""
@@ -100,7 +99,7 @@ class StaffDevices:
         """Queue a device for approval, replacing any device of this person that is still waiting."""
         ledger, organisation = self._employer.ledger(), self._employer.wallet().organisation
         _, entry = read_registration_request(registration, ledger.founding.chain, organisation, kind_of(role))
-        async with self._changing:
+        async with self._changing(person.subject):
             decided = [one for one in await self.of(person.subject) if one.state != "waiting"]
             # Registrations are public once they are sent: nobody may claim another's.
             is_known = await ledger.current(state_keys.key_owner(entry.key)) is not None
@@ -117,7 +116,7 @@ class StaffDevices:
         """Register the device, with the role that the staff list gives its owner."""
         if operator == subject:
             raise Rejected(Code.E_ROLE, "another operator must approve your own device")
-        async with self._changing:
+        async with self._changing(subject):
             own, employee = await self.of(subject), await self._employer.employee(subject)
             device = next((one for one in own if one.account == account and one.state in ("waiting", "shift")), None)
             if device is None:
@@ -140,7 +139,7 @@ class StaffDevices:
             raise Rejected(Code.E_ROLE, "only clinicians who may break the glass can admit their own device")
         if not person.has_fresh_factor(time.time()):
             raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
-        async with self._changing:
+        async with self._changing(person.subject):
             own = await self.of(person.subject)
             device = next((one for one in own if one.account == account and one.state == "waiting"), None)
             if device is None or device.role != employee.role:
@@ -156,7 +155,7 @@ class StaffDevices:
 
     async def end(self, subject: str, account: bytes, operator: str) -> None:
         """Revoke a device's key from the next block on, or reject a device that is still waiting for approval."""
-        async with self._changing:
+        async with self._changing(subject):
             device = next((one for one in await self.of(subject) if one.account == account), None)
             if device is None:
                 raise Rejected(Code.E_NOT_FOUND, "this person has no such device")
@@ -170,7 +169,13 @@ class StaffDevices:
         log.info("device_ended")
 
     async def check_always(self) -> None:
-        """Run `check` periodically, so that devices follow changes to the staff list, until cancelled."""
+        """Run `check` periodically, so that devices follow changes to the staff list, until cancelled.
+
+        Only one staff server does this at a time, and another takes over when it stops.
+        """
+        await self._employer.tables.locks.run_single("device checks", self._check_periodically)
+
+    async def _check_periodically(self) -> None:
         while True:
             try:
                 await self.check()
@@ -192,6 +197,10 @@ class StaffDevices:
                     await self.end(device.subject, device.account, "")
             except (Refused, Rejected) as error:
                 log.warning("device_change_refused", code=error.code.name)
+
+    def _changing(self, subject: str) -> AbstractAsyncContextManager[None]:
+        """Lock a person's devices on all staff servers. They are one row, and a change to it waits for the chain."""
+        return self._employer.tables.locks.hold(TABLE, subject.encode())
 
     async def _register(self, device: StaffDevice) -> None:
         ledger, wallet = self._employer.ledger(), self._employer.wallet()

@@ -34,7 +34,10 @@ def subjects_by_id(tables: Tables) -> dict[bytes, str]:
 
 
 class NamePublisher:
-    """Sends each signed name to each vault, once per run of this process."""
+    """Sends each signed name to each vault, once per run of this process.
+
+    Every staff server runs one, so that a name is published as soon as any of them has approved the device.
+    """
 
     def __init__(
         self, employer: Employer, vaults: Mapping[bytes, VaultAddress], given: Sequence[StaffName] = ()
@@ -57,7 +60,8 @@ class NamePublisher:
     async def publish(self) -> None:
         """Store the names for the organisation's own vault service, and send them to the others."""
         wallet, chain = self._employer.wallet(), self._employer.ledger().founding.chain
-        names = await trio.to_thread.run_sync(self._sign_and_store, await self._employer.staff(), wallet, chain)
+        async with self._employer.tables.locks.hold("staff names"):
+            names = await trio.to_thread.run_sync(self._sign_and_store, await self._employer.staff(), wallet, chain)
         async with trio.open_nursery() as nursery:
             for custodian, vault in self._vaults.items():
                 if custodian != wallet.organisation:

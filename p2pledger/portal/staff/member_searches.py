@@ -106,7 +106,7 @@ class MemberSearches:
         custodian = (await employer.patient(form.pid.hex())).organisation
         if custodian not in self.gateways:
             raise Outage("this server does not know its FHIR gateway; your operator names it in --member-gateway")
-        confirmation = self.requests.confirmation_for(person, form, form.pid)
+        confirmation = await self.requests.confirmation_for(person, form, form.pid)
         signer = BrowserSigner(employer, self.requests.confirmations, browser, form.account, confirmation)
         gateway = self.gateways[custodian]
         status, body = await self._search(MemberGateway(gateway, signer), form, custodian)

@@ -24,7 +24,6 @@ from typing import Annotated, Protocol, TypeVar
 
 import structlog
 import trio
-from cachetools import TTLCache
 from msgspec import Meta
 from msgspec.structs import replace
 
@@ -38,10 +37,12 @@ from p2pledger.moved import names_of
 from p2pledger.network.api import Hello
 from p2pledger.portal.gateway_client import CANNOT_COSIGN
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
-from p2pledger.portal.staff.confirmations import Confirmation, Confirmations, require_patient
+from p2pledger.portal.staff.confirmation_rows import Confirmation
+from p2pledger.portal.staff.confirmations import Confirmations, require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
-from p2pledger.portal.staff.errors import FactorNeeded, Outage
+from p2pledger.portal.staff.errors import FactorNeeded, Outage, PassOnly
+from p2pledger.portal.staff.open_emergencies import Emergency, OpenEmergencies
 from p2pledger.portal.staff.organisation import Employer, console_key
 from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.sign_in import SignedIn
@@ -74,9 +75,6 @@ R = TypeVar("R", bound=Answer)
 NO_RECORD = b"p2pl/no-record/1"
 """The only compartment of a request that found no records, so that log viewers can recognise such a request."""
 REASON_CHARACTERS_MAX = 1_000
-_WATCHING_S = 8 * 3600
-"""How long an emergency chart can be checked for new records: as long as a session lasts."""
-_EMERGENCIES_MAX = 10_000
 _PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The pauses between retries, because the custodian's node may be a block behind ours."""
 
@@ -116,21 +114,18 @@ class RecordRequests:
     devices: StaffDevices
     vaults: Mapping[bytes, VaultAddress]
     """The address of each custodian's vault service, by the custodian's id."""
-    confirmations: Confirmations = dataclasses.field(default_factory=Confirmations)
-    notes: OwnNotes = dataclasses.field(default_factory=OwnNotes)
-    _emergencies: TTLCache[tuple[str, bytes, str], bool] = dataclasses.field(
-        default_factory=lambda: TTLCache(_EMERGENCIES_MAX, _WATCHING_S)
-    )
-    """Who has broken the glass, on which device and for whom. They may list that chart without a new second factor."""
+    confirmations: Confirmations
+    emergencies: OpenEmergencies
+    notes: OwnNotes
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Handle one request from start to end. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
         form = await browser.receive(RecordRequestForm)
-        emergency = (person.subject, form.account, form.patient)
-        is_watching = form.only == () and emergency in self._emergencies
+        emergency = Emergency(person.subject, form.account, form.patient)
+        is_watching = form.only == () and form.purpose == "BTG" and await self.emergencies.has(emergency)
         await self.require_entitled(person, form.account, form.purpose, form.reason, needs_factor=not is_watching)
         patient = await self.employer.patient(form.patient)
-        confirmation = self.confirmation_for(person, form, patient.did)
+        confirmation = await self.confirmation_for(person, form, patient.did)
         signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation)
         # An older vault may hang up when it is asked for what it does not know, so each try needs a new session.
         for list_records in _LISTINGS:
@@ -139,15 +134,15 @@ class RecordRequests:
                 if (page := await list_records(in_progress)) is not None:
                     await in_progress.run(page)
                     if form.purpose == "BTG" and form.only is None:
-                        self._emergencies[emergency] = True
+                        await self.emergencies.add(emergency)
                     await in_progress.report_need(person)
                     return
 
-    def confirmation_for(self, person: SignedIn, form: ReaderForm, pid: bytes) -> Confirmation | None:
+    async def confirmation_for(self, person: SignedIn, form: ReaderForm, pid: bytes) -> Confirmation | None:
         """Return the colleague's confirmation that a form names. Raise Rejected unless it holds for this patient."""
         if form.confirmation is None:
             return None
-        confirmation = self.confirmations.require_confirmed(form.confirmation, person, form.account, form.purpose)
+        confirmation = await self.confirmations.require_confirmed(form.confirmation, person, form.account, form.purpose)
         require_patient(confirmation, pid)
         return confirmation
 
@@ -162,6 +157,8 @@ class RecordRequests:
         self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None, *, needs_factor: bool = True
     ) -> StaffDevice:
         """Return the person's device. Raise InvalidInput unless they may use it to request records for this purpose."""
+        if person.is_emergency_only and purpose != "BTG":
+            raise PassOnly
         employee = await self.employer.employee(person.subject)
         if employee is None or employee.role == "auditor":
             raise Rejected(Code.E_ROLE, "the staff list does not let you ask for records")

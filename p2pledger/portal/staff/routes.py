@@ -16,13 +16,14 @@ import msgspec
 import structlog
 import trio
 from msgspec import Meta
-from starlette.requests import Request
+from starlette.requests import HTTPConnection, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from p2pledger.audit.csv_table import separator_for
 from p2pledger.custodian.service.shared_identities import SharedIdentities
+from p2pledger.http.health import health_routes
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
@@ -30,6 +31,7 @@ from p2pledger.portal.staff.browser_signing import BrowserConnection
 from p2pledger.portal.staff.chart_locator import ChartLocator
 from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCall
 from p2pledger.portal.staff.confirmation_calls import ConfirmationCalls
+from p2pledger.portal.staff.confirmations import Confirmations
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.errors import FactorNeeded, Outage
@@ -37,12 +39,14 @@ from p2pledger.portal.staff.member_searches import MemberSearches
 from p2pledger.portal.staff.officer.calls import require_officer
 from p2pledger.portal.staff.officer_documents import DocumentFormat, OfficerDocuments
 from p2pledger.portal.staff.offline_notes import OfflineNotes
+from p2pledger.portal.staff.open_emergencies import OpenEmergencies
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
 from p2pledger.portal.staff.proxy_desk import ProxyDesk
 from p2pledger.portal.staff.record_requests import RecordRequests
+from p2pledger.portal.staff.session_store import SignIns, open_session_store
 from p2pledger.portal.staff.sessions import SignedOut, StaffSessions
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
 from p2pledger.portal.staff.visits import Visits
@@ -58,6 +62,7 @@ from p2pledger.primitives.errors import (
     Unavailable,
 )
 from p2pledger.records.vault import Vault
+from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.connection import VaultAddress
 
 T = TypeVar("T")
@@ -66,6 +71,8 @@ REQUEST_S_MAX = 120.0
 _NO_STORE = {"cache-control": "no-store"}
 _Key = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+_Authenticate: TypeAlias = Callable[[HTTPConnection], Awaitable[SignedIn]]
+_Call: TypeAlias = Callable[[SignedIn, Request], Awaitable[object]]
 _Conversation: TypeAlias = Callable[[SignedIn, BrowserConnection], Awaitable[None]]
 
 log = structlog.get_logger()
@@ -112,20 +119,15 @@ class StaffRoutes:
     """The URL of the patients' portal, to which the consoles' QR codes lead."""
     _doctor_limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
-    def all(
-        self, further: Mapping[str, Callable[[SignedIn, Request], Awaitable[object]]] | None = None
-    ) -> list[BaseRoute]:
+    def all(self, further: Mapping[str, _Call] | None = None) -> list[BaseRoute]:
         """Return the routes for `portal_app`, with `further` calls behind the same sign-in."""
-        employer = self.sessions.employer
+        employer, session = self.sessions.employer, self.sessions.active_person
         desk, visits = DeskConsole(employer, self.documents.vault), Visits(employer, self.requests.vaults)
         calls = {
-            "me": self._me,
-            "sign-out": self._sign_out,
             "device": self._device,
             "shift": self._shift,
             **PatientCalls(self.devices, desk, visits, ProxyDesk(desk, self.requests.vaults)).all(),
             **ConfirmationCalls(self.charts).all(),
-            "find-patient": self._find_patient,
             "gateway": self._gateway,
             "names": self._names,
             "reason": self._reason,
@@ -136,22 +138,32 @@ class StaffRoutes:
             "end": self._end,
             **(further or {}),
         }
-        posts = [Route(f"/staff/{name}", partial(self._answer, one), methods=["POST"]) for name, one in calls.items()]
         conversations: dict[str, _Conversation] = {
             "ask": self.requests.serve,
             "locate": self.locator.serve,
             "member-search": MemberSearches(self.requests, self.charts.member_gateways).serve,
-            "offline-note": OfflineNotes(self.charts).serve,
         }
-        sockets = [
-            WebSocketRoute(f"/staff/{name}", partial(self._converse, one)) for name, one in conversations.items()
+        return [
+            *health_routes(self.sessions.sign_ins.store),
+            *self.sessions.routes(),
+            Route("/staff/sign-out", self._sign_out, methods=["POST"]),
+            *(self._post(name, session, one) for name, one in calls.items()),
+            *(self._socket(name, session, one) for name, one in conversations.items()),
+            self._post("me", self.sessions.person_in_emergency, self._me),
+            self._post("find-patient", self.sessions.person_in_emergency, self._find_patient),
+            self._socket("offline-note", self.sessions.person_in_emergency, OfflineNotes(self.charts).serve),
         ]
-        return [*self.sessions.routes(), *posts, *sockets]
 
-    async def _answer(self, call: Callable[[SignedIn, Request], Awaitable[object]], request: Request) -> Response:
+    def _post(self, name: str, authenticate: _Authenticate, call: _Call) -> Route:
+        return Route(f"/staff/{name}", partial(self._answer, authenticate, call), methods=["POST"])
+
+    def _socket(self, name: str, authenticate: _Authenticate, serve: _Conversation) -> WebSocketRoute:
+        return WebSocketRoute(f"/staff/{name}", partial(self._converse, authenticate, serve))
+
+    async def _answer(self, authenticate: _Authenticate, call: _Call, request: Request) -> Response:
         try:
             with trio.fail_after(REQUEST_S_MAX):
-                found = await call(await self.sessions.active_person(request), request)
+                found = await call(await authenticate(request), request)
         except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
             status, message = _error_response(error)
             return Response(message, status, _NO_STORE, "text/plain")
@@ -184,14 +196,22 @@ class StaffRoutes:
             "role": None if employee is None else employee.role,
             "portal": self.portal,
             "isOperator": is_operator,
+            "isEmergencyOnly": person.is_emergency_only,
             "mayBreakGlass": employee is not None and employee.emergency is not None,
             "hasFreshFactor": person.has_fresh_factor(time.time()),
             "devices": [_device_json(one) for one in await self.devices.of(person.subject)],
         }
 
-    async def _sign_out(self, person: SignedIn, request: Request) -> None:
-        self.sessions.sign_out(request)
-        self.requests.confirmations.end_given_by(person.subject)
+    async def _sign_out(self, request: Request) -> Response:
+        response = await self._answer(self.sessions.person_in_emergency, self._end_session, request)
+        if response.status_code != 403:  # Even without the database, the next person must not find a session.
+            self.sessions.delete_cookies(response)
+        return response
+
+    async def _end_session(self, person: SignedIn, request: Request) -> None:
+        if not person.is_emergency_only:
+            await self.requests.confirmations.end_given_by(person.subject)
+            await self.sessions.sign_out(request)
 
     async def _device(self, person: SignedIn, request: Request) -> None:
         employee = await self.sessions.employer.employee(person.subject)
@@ -213,13 +233,13 @@ class StaffRoutes:
     async def _gateway(self, person: SignedIn, request: Request) -> bytes:
         return await self.charts.read(person, await read_body(request, GatewayCall))
 
-    async def _converse(self, serve: _Conversation, socket: WebSocket) -> None:
+    async def _converse(self, authenticate: _Authenticate, serve: _Conversation, socket: WebSocket) -> None:
         await socket.accept()
         browser = _Socket(socket)
         with suppress(WebSocketDisconnect):
             try:
                 with trio.fail_after(REQUEST_S_MAX):
-                    await serve(await self.sessions.active_person(socket), browser)
+                    await serve(await authenticate(socket), browser)
             except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
                 await browser.send("failed", *_error_response(_for_practitioners(error)))
             else:
@@ -272,8 +292,8 @@ class StaffRoutes:
         self._require_operator(person)
         device = await read_body(request, _Device)
         await self.devices.end(device.subject, bytes.fromhex(device.account), person.subject)
-        self.sessions.sign_ins.end_all(device.subject)  # A lost device also has a session cookie.
-        self.requests.confirmations.end_given_by(device.subject)
+        await self.sessions.end_all(device.subject)  # A lost device also has a session cookie.
+        await self.requests.confirmations.end_given_by(device.subject)
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,15 +320,15 @@ def staff_routes(
     network: ChartNetwork | None = None,
 ) -> StaffRoutes:
     """Build a staff server's routes. `vaults` are the custodians' services by organisation, and `own` is our vault."""
-    devices = StaffDevices(employer)
-    network, sessions = network or ChartNetwork(), StaffSessions(flow, employer, operators)
-    requests = RecordRequests(employer, devices, vaults, notes=network.notes)
+    devices, network = StaffDevices(employer), network or ChartNetwork()
+    store = open_session_store(employer.tables.location, employer.wallet().custodian)
+    sessions = StaffSessions(flow, employer, operators, SignIns(store, flow.party.realm))
+    requests = RecordRequests(employer, devices, vaults, Confirmations(store), OpenEmergencies(store), network.notes)
     charts = ChartLookup(requests, PatientNames(own), gateway, network.gateways)
     identities = SharedIdentities(employer.tables, own, employer.wallet().organisation, network.shared_systems)
     documents = OfficerDocuments(employer, devices, own, font)
-    return StaffRoutes(
-        sessions, devices, requests, charts, ChartLocator(charts, identities), documents, examine, portal
-    )
+    locator = ChartLocator(charts, identities)
+    return StaffRoutes(sessions, devices, requests, charts, locator, documents, examine, portal)
 
 
 @dataclass(frozen=True, slots=True)
@@ -342,7 +362,7 @@ def _device_json(device: StaffDevice) -> dict[str, object]:
 
 def _for_practitioners(error: Exception) -> Exception:
     """Log the failure of a vault or a node, whose message has internal addresses, and return a plain one instead."""
-    if isinstance(error, Outage) or not isinstance(error, Unavailable | PeerFault | trio.TooSlowError):
+    if isinstance(error, Outage | StoreError) or not isinstance(error, Unavailable | PeerFault | trio.TooSlowError):
         return error
     log.warning("chart_source_failed", error=str(error) or type(error).__name__)
     return Outage("its vault service or the ledger is unavailable; try again, or tell your operator")
@@ -361,9 +381,21 @@ def _error_response(error: Exception) -> tuple[int, str]:
             return 400, str(error)
         case StoreError():
             log.error("store_failed", error=str(error))
-            return 503, "the server cannot use its disk; tell your operator"
+            return 503, _store_advice(error)
         case _:
             return 503, str(error) or f"no answer within {REQUEST_S_MAX:g} seconds"
+
+
+def _store_advice(error: StoreError) -> str:
+    """Say what to do, without the error's own message, which has internal addresses."""
+    if isinstance(error, StoreUnreachable):
+        return (
+            "the database is unavailable; try again in a minute, or tell your operator. To open an emergency note "
+            "meanwhile, reload this page and sign in with your second factor"
+        )
+    if isinstance(error, StoreUnavailable):
+        return "the database is busy; try again"
+    return "the server cannot use its disk or its database; tell your operator"
 
 
 __getattr__ = names_of(__name__)

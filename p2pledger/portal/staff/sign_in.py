@@ -1,15 +1,13 @@
 """Sign staff in at their organisation's identity provider, with OpenID Connect's authorization code flow and PKCE.
 
 The server runs the whole flow, so the page's code contacts no other server and never sees a token. The state, nonce and
-verifier are derived from one cookie, so an unfinished sign-in uses no memory on the server.
+verifier follow from one secret, which `sessions.py` derives from a cookie. So an unfinished sign-in is stored nowhere.
 """
 
 import hmac
 import json
-import secrets
 import time
 from base64 import b64encode, urlsafe_b64encode
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256
 from urllib.parse import quote_plus, urlencode, urlsplit
@@ -23,10 +21,10 @@ from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Provider
 from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 from p2pledger.moved import names_of
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
+from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError
 
 SESSION_S = 8 * 3600
-SESSIONS_PER_PERSON_MAX = 8
 RETURN_PATH = "/staff/signed-in"
 
 
@@ -52,6 +50,11 @@ class RelyingParty:
         if self.base != f"{parts.scheme}://{parts.netloc}".lower().removesuffix(":443"):
             raise ConfigError(f"--base {self.base!r} must be an origin without a path, like https://staff.example.org")
 
+    @property
+    def realm(self) -> str:
+        """What servers must have in common to accept each other's cookies. Another provider has other subjects."""
+        return json.dumps([self.base, self.issuer, self.client_id, self.subject_claim])
+
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SignedIn:
@@ -61,10 +64,23 @@ class SignedIn:
     name: str
     ends_s: float
     second_factor_s: float | None
+    is_emergency_only: bool = False
+    """Whether the person has only an emergency pass (`sessions.py`), and no session."""
 
     def has_fresh_factor(self, now_s: float) -> bool:
         """Return whether the second factor is recent enough to break the glass, by the same rule as at gateways."""
         return self.second_factor_s is not None and now_s - self.second_factor_s <= SECOND_FACTOR_MAX_AGE_S
+
+    def dump(self) -> bytes:
+        """Encode who has signed in, and when."""
+        factor_ms = None if self.second_factor_s is None else int(self.second_factor_s * 1000)
+        return encode((self.subject, self.name, int(self.ends_s * 1000), factor_ms))
+
+    @staticmethod
+    def load(data: bytes) -> "SignedIn":
+        """Decode what `dump` has returned."""
+        subject, name, ends_ms, factor_ms = decode(tuple[str, str, int, int | None], data, len(data))
+        return SignedIn(subject, name, ends_ms / 1000, None if factor_ms is None else factor_ms / 1000)
 
 
 class CodeFlow:
@@ -74,18 +90,17 @@ class CodeFlow:
         self.party, self._client = party, client
         tokens = TokensSection(issuer=party.issuer, audience=party.client_id, subject_claim=party.subject_claim)
         self._provider = Provider(tokens, self._fetch, time.time)
-        self._key = secrets.token_bytes(32)
 
-    async def address(self, cookie: str, hint: str = "", *, again: bool = False) -> str:
-        """Return the provider's sign-in URL for the browser with this cookie. `again` forces a new authentication."""
+    async def address(self, secret: bytes, hint: str = "", *, again: bool = False) -> str:
+        """Return the provider's sign-in URL for the sign-in with this secret. `again` forces a new authentication."""
         query = {
             "response_type": "code",
             "scope": "openid profile",
             "client_id": self.party.client_id,
             "redirect_uri": self.party.base + RETURN_PATH,
-            "state": self._derived("state", cookie),
-            "nonce": self._derived("nonce", cookie),
-            "code_challenge": challenge_of(self._derived("verifier", cookie)),
+            "state": _derived("state", secret),
+            "nonce": _derived("nonce", secret),
+            "code_challenge": challenge_of(_derived("verifier", secret)),
             "code_challenge_method": "S256",
             "max_age": str(SECOND_FACTOR_MAX_AGE_S if again else SESSION_S),
             **({"prompt": "login"} if again else {}),
@@ -94,21 +109,21 @@ class CodeFlow:
         endpoint = await self._endpoint("authorization_endpoint")
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
-    async def finish(self, cookie: str, state: str, code: str) -> SignedIn:
+    async def finish(self, secret: bytes, state: str, code: str) -> SignedIn:
         """Exchange an authorization code for an ID token, verify the token, and return the person whom it names."""
-        if not (cookie and code and hmac.compare_digest(state.encode(), self._derived("state", cookie).encode())):
+        if not (code and hmac.compare_digest(state.encode(), _derived("state", secret).encode())):
             raise RequestError(BAD_TOKEN)
-        claims = await self._provider.claims((await self._id_token(cookie, code)).strip())
+        claims = await self._provider.claims((await self._id_token(secret, code)).strip())
         caller = self._provider.caller_of(claims)
         is_ours = claims.get("azp", self.party.client_id) == self.party.client_id
         is_staff = not caller.is_patient and caller.subject != GATEWAY
-        if not (is_ours and is_staff and claims.get("nonce") == self._derived("nonce", cookie)):
+        if not (is_ours and is_staff and claims.get("nonce") == _derived("nonce", secret)):
             raise RequestError(BAD_TOKEN)
         name = claims.get("name")
         name = name if isinstance(name, str) and name.strip() and name.isprintable() else caller.subject
         return SignedIn(caller.subject, name[:NAME_CHARACTERS_MAX], time.time() + SESSION_S, caller.second_factor_s)
 
-    async def _id_token(self, cookie: str, code: str) -> str:
+    async def _id_token(self, secret: bytes, code: str) -> str:
         party, headers = self.party, {"content-type": "application/x-www-form-urlencoded"}
         if party.client_secret:
             pair = f"{quote_plus(party.client_id)}:{quote_plus(party.client_secret)}"
@@ -118,7 +133,7 @@ class CodeFlow:
             "code": code,
             **({} if party.client_secret else {"client_id": party.client_id}),  # Okta refuses it beside a Basic header.
             "redirect_uri": party.base + RETURN_PATH,
-            "code_verifier": self._derived("verifier", cookie),
+            "code_verifier": _derived("verifier", secret),
         }
         endpoint = await self._endpoint("token_endpoint")
         _, body = await http.post(self._client, endpoint, headers, urlencode(form).encode(), NO_PROVIDER)
@@ -139,38 +154,9 @@ class CodeFlow:
             raise RequestError(NO_PROVIDER)
         return body
 
-    def _derived(self, purpose: str, cookie: str) -> str:
-        return hmac.new(self._key, f"{purpose} {cookie}".encode(), "sha256").hexdigest()
 
-
-class SignIns:
-    """The current sessions, by cookie. They are kept only in memory, so a restart signs everybody out."""
-
-    def __init__(self, now_s: Callable[[], float] = time.time) -> None:
-        self._now_s = now_s
-        self._people: dict[str, SignedIn] = {}
-
-    def begin(self, person: SignedIn) -> str:
-        """Start a session and return its cookie. If the person has too many sessions, the oldest ones end."""
-        own = [cookie for cookie, one in self._people.items() if one.subject == person.subject]
-        dropped = own[: 1 - SESSIONS_PER_PERSON_MAX]
-        self._people = {key: one for key, one in self._people.items() if key not in dropped and self.find(key)}
-        cookie = secrets.token_urlsafe(32)
-        self._people[cookie] = person
-        return cookie
-
-    def find(self, cookie: str) -> SignedIn | None:
-        """Return the person behind a cookie, or None if the session is unknown or has expired."""
-        found = self._people.get(cookie)
-        return found if found is not None and self._now_s() < found.ends_s else None
-
-    def end(self, cookie: str) -> None:
-        """Sign one browser out."""
-        self._people.pop(cookie, None)
-
-    def end_all(self, subject: str) -> None:
-        """Sign somebody out everywhere."""
-        self._people = {cookie: one for cookie, one in self._people.items() if one.subject != subject}
+def _derived(purpose: str, secret: bytes) -> str:
+    return hmac.new(secret, purpose.encode(), "sha256").hexdigest()
 
 
 def challenge_of(verifier: str) -> str:

@@ -1,6 +1,7 @@
 """F-62: a house's systems capture and query by the standard's paths, on the contracts themselves."""
 
 import json
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -16,13 +17,14 @@ from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines.capture import CaptureOptions, read_partners
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.server import app, capture
+from p2pledger.medicines.server import app, capture, jobs
 from p2pledger.medicines.server.query import EpcisQueryHandler
 from tests.attack import Without
 from tests.unit.cli import test_medicine_documents
 from tests.unit.cli.test_medicine_documents import GIVEN, TAKEN, House, fate
 from tests.unit.health.medicines import CORNER
 from tests.unit.medicines.samples import ALL, COOLED, MADE, PACKAGES, PACKED, SENT, document
+from tests.unit.store.probes import unreachable
 
 houses = test_medicine_documents.houses
 
@@ -30,7 +32,7 @@ houses = test_medicine_documents.houses
 @asynccontextmanager
 async def served(house: House) -> AsyncIterator[httpx2.AsyncClient]:
     partners = read_partners(f"gln,address\n0614141000012,{CORNER.public.hex()}\n", "partners.csv")
-    desk = capture.EpcisCaptureHandler(partial(plan, house, CaptureOptions(partners=partners)), now)
+    desk = capture.EpcisCaptureHandler(partial(plan, house, CaptureOptions(partners=partners)), now, tables(house))
     transport = httpx2.ASGITransport(app.epcis_app(desk, EpcisQueryHandler(tables(house), now), b"token"))
     headers = {"Authorization": "Bearer token", "Content-Type": "application/ld+json"}
     async with (
@@ -114,6 +116,46 @@ async def test_what_cannot_be_done_is_an_exception_of_the_standard(houses: dict[
         ):
             assert (answer.status_code, answer.json()["type"]) == (status, f"epcisException:{kind}Exception")
         assert await found(client, "/events") == []
+
+
+async def test_two_servers_share_jobs_and_keep_their_order(each_database, houses: dict[str, House]) -> None:
+    """The second job waits behind one whose server has died, and the third behind the second."""
+    async with served(houses["Maker"]) as one, served(houses["Maker"]) as other:
+        stored, dead = jobs.CaptureJobs(tables(houses["Maker"])), {"captureID": "dead", "running": True, "errors": []}
+        stored.tables._now_s = lambda: time.time() + 3600
+        stored.add(dead)
+        stored.tables._now_s = time.time
+        made = await one.post("/capture", content=document(MADE, PACKED))
+        cooled = await other.post("/capture", content=document(COOLED))
+        assert made.status_code == cooled.status_code == 202, made.text + cooled.text
+        assert [stored.is_next(job["captureID"]) for job in (await one.get("/capture")).json()] == [True, False, False]
+        stored.tables._now_s = lambda: time.time() - jobs.SILENCE_MS / 1000
+        stored.update([dead])
+        assert (await captured(other, COOLED))["success"]
+        for client, accepted in ((other, made), (one, cooled)):
+            assert (await client.get(accepted.headers["Location"])).json()["success"]
+        job = (await other.get("/capture/dead")).json()
+        assert (job["running"], job["success"]) == (False, False) and "again" in job["errors"][0]["title"]
+        named = {"name": "all", "query": {}}
+        assert [(await client.post("/queries", json=named)).status_code for client in (one, other)] == [201, 409]
+
+
+async def test_only_the_newest_jobs_are_kept(houses: dict[str, House], monkeypatch) -> None:
+    monkeypatch.setattr(jobs, "JOBS_MAX", 2)
+    async with served(houses["Maker"]) as client:
+        names = [(await captured(client, COOLED))["captureID"] for _ in range(3)]
+        assert [job["captureID"] for job in (await client.get("/capture")).json()] == names[1:]
+
+
+async def test_without_the_database_nothing_looks_empty_or_accepted(houses: dict[str, House]) -> None:
+    async with served(houses["Maker"]) as client:
+        with unreachable():
+            answers = [await client.get(path) for path in ("/events", "/capture", "/capture/any", "/queries", "/epcs")]
+            answers.append(await client.post("/capture?keepOnly=true", content=document(COOLED)))
+            assert {(one.status_code, one.json()["detail"][-11:]) for one in answers} == {(503, "again later")}
+            checks = [await client.get(path, headers={"Authorization": ""}) for path in ("/livez", "/readyz")]
+            assert [one.status_code for one in checks] == [200, 503]
+        assert (await captured(client, COOLED))["success"]
 
 
 @pytest.mark.attack("T116")

@@ -187,10 +187,10 @@ async def test_the_staff_sign_in_reaches_the_provider_through_the_proxy(network)
     outgoing = network.outgoing(proxy=await network.proxy(), proxy_credentials="login")
     async with client(60, outgoing=outgoing) as http:
         flow = CodeFlow(RelyingParty("https://staff.city.test", issuer, "staff"), http)
-        asked, now = httpx2.URL(await flow.address("cookie")).params, int(time.time())
+        asked, now = httpx2.URL(await flow.address(b"secret")).params, int(time.time())
         claims = {"iss": issuer, "aud": "staff", "sub": "weber", "iat": now, "exp": now + 300, "nonce": asked["nonce"]}
         document["id_token"] = jwt.encode({"alg": "ES256"}, claims, key)
-        assert (await flow.finish("cookie", asked["state"], "code")).subject == "weber"
+        assert (await flow.finish(b"secret", asked["state"], "code")).subject == "weber"
     assert {*network.tunnels} == {"fhir.cloud.test", "fhir.city.test"}
 
 

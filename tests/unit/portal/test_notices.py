@@ -1,5 +1,7 @@
 """The parts of notices that need no node. tests/browser/test_notices.py has them all together."""
 
+import sqlite3
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,8 +17,10 @@ from p2pledger.http.websocket import forwarded_visitor_of
 from p2pledger.i18n import LANGUAGES
 from p2pledger.node.config import Address
 from p2pledger.portal.app import serve_portal
-from p2pledger.portal.notices.addresses import Addressee, open_addresses
+from p2pledger.portal.notices.addresses import AddressBook, Addressee, notices_location
+from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.messages import Letterhead
+from p2pledger.portal.notices.old_addresses import open_addresses
 from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.notices.relay import REQUESTS_PER_MINUTE, forwarding_route
@@ -29,6 +33,10 @@ HEAD = Letterhead("Spital Zürich", "https://pages.example.org/")
 SENDER, READER = "notices@example.org", "pat+ledger@example.org"
 NOTICE = HEAD.notice(READER, "fr")
 CUSTODIAN, PID = Custodian.of_box_seed(bytes(16), bytes(32)), b"p" * 16
+
+
+def book_in(home: Path, custodian: Custodian = CUSTODIAN) -> AddressBook:
+    return open_addresses(notices_location(home, None), custodian)
 
 
 def server_of(mailbox: Mailbox, security: str) -> MailServer:
@@ -97,29 +105,32 @@ def test_each_language_has_its_own_letters() -> None:
 
 
 def test_an_address_is_kept_encrypted_and_leaves_nothing_behind(tmp_path: Path) -> None:
-    folder = tmp_path / "notices"
-    with open_addresses(folder, CUSTODIAN) as book:
-        book.add(PID, "old@example.org", "en", 3)
-        book.add(PID, READER, "it", 9)
-    (file,) = folder.iterdir()
-    assert file.stat().st_mode & 0o077 == 0
-    assert PID in file.read_bytes() and b"example.org" not in file.read_bytes()
-    with open_addresses(folder, Custodian.of_box_seed(bytes(16), b"x" * 32)) as book, pytest.raises(StoreError):
-        book.get(PID)
-    with open_addresses(folder, CUSTODIAN) as book:
-        assert book.get(PID) == Addressee(READER, "it", 3, 0)
-        book.remove(PID)
-        book.advance(PID, 10, 1.0)
-        assert book.progress() == {}
-    assert PID not in file.read_bytes()
+    book = book_in(tmp_path)
+    codes, file, ciphertexts = ConfirmationCodes(book), book.store.location.file, set()
+    for address, line in (("old@example.org", 3), (READER, 9), ("unconfirmed@example.org", None)):
+        if line is None:
+            codes.keep(PID, codes.new(address, "it", "123456"))
+        else:
+            book.add(PID, address, "it", line)
+        with closing(sqlite3.connect(file)) as database:
+            ciphertexts |= {value for (value,) in database.execute("SELECT value FROM entries")}
+    assert [*tmp_path.iterdir()] == [file] and file.stat().st_mode & 0o077 == 0
+    assert (len(ciphertexts), sum(one in file.read_bytes() for one in ciphertexts)) == (3, 2)
+    assert b"example.org" not in file.read_bytes()
+    with pytest.raises(StoreError):
+        book_in(tmp_path, Custodian.of_box_seed(bytes(16), b"x" * 32)).progress()
+    assert book_in(tmp_path).get(PID) == Addressee(READER, "it", 3, 0)
+    assert codes.end_notices(PID)
+    book.advance(PID, 10, 1.0)
+    assert book.progress() == {}
+    assert [*tmp_path.iterdir()] == [file] and not any(one[24:40] in file.read_bytes() for one in ciphertexts)
 
 
 def test_an_allowance_is_of_one_and_comes_back() -> None:
     allowance = WindowRateLimiter(2, 60.0)
     assert [allowance.take("a", now) for now in (0, 1, 2)] == [True, True, False]
     assert allowance.take("b", 3)
-    allowance.refund("a")
-    assert [allowance.take("a", now) for now in (4, 59, 60)] == [True, False, True]
+    assert [allowance.take("a", now) for now in (59, 60)] == [False, True]
 
 
 async def test_the_pages_pass_on_short_requests_and_limit_each_visitor(nursery: trio.Nursery) -> None:

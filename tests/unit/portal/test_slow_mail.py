@@ -15,7 +15,8 @@ from trio.testing import MockClock
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryCode
 from p2pledger.portal.notices import preferences, sender, smtp
-from p2pledger.portal.notices.addresses import AddressBook, open_addresses
+from p2pledger.portal.notices.addresses import AddressBook
+from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.preferences import NoticeRequest, PreferenceHandler
 from p2pledger.portal.notices.relay import REPLY_TIMEOUT_S
 from p2pledger.portal.notices.sender import NoticeSender
@@ -23,7 +24,7 @@ from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, OutgoingMail
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.portal.mailbox import Mailbox, running_mailbox
-from tests.unit.portal.test_notices import CUSTODIAN, HEAD, NOTICE, PID, READER, server_of
+from tests.unit.portal.test_notices import HEAD, NOTICE, PID, READER, book_in, server_of
 
 
 @pytest.fixture
@@ -33,9 +34,15 @@ def mailbox(tmp_path: Path) -> Iterator[Mailbox]:
 
 
 @pytest.fixture
-def book(tmp_path: Path) -> Iterator[AddressBook]:
-    with open_addresses(tmp_path / "notices", CUSTODIAN) as opened:
-        yield opened
+def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AddressBook:
+    """A book that is used without threads, because the virtual clock would jump while one runs."""
+
+    async def run_here(work: Any, *arguments: object) -> Any:
+        await trio.lowlevel.checkpoint()
+        return work(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+    return book_in(tmp_path)
 
 
 @pytest.fixture
@@ -120,14 +127,14 @@ async def test_a_notice_is_sent_once_or_twice_if_unconfirmed(
 async def test_a_code_is_valid_unless_the_slow_server_fails_in_the_end(
     ledger: Any, book: AddressBook, autojump_clock: MockClock, error: Exception | None
 ) -> None:
-    server, added = SlowServer(smtp.REPLY_TIMEOUT_S, error), []
+    server = SlowServer(smtp.REPLY_TIMEOUT_S, error)
     async with trio.open_nursery() as nursery:
-        handler = PreferenceHandler(bytes(16), ledger, book, server, HEAD, added.append, nursery)
+        handler = PreferenceHandler(bytes(16), ledger, book, server, HEAD, nursery)
         with trio.fail_after(REPLY_TIMEOUT_S):
             assert await handler._begin(NoticeRequest(bytes(16), bytes(16), PID, "begin", READER, "en")) is None
     code = "".join(filter(str.isdigit, server.letters[0].text))[: preferences.CODE_DIGITS]
     problem = await handler._confirm(NoticeRequest(bytes(16), bytes(16), PID, "confirm", code, "en"))
-    assert (problem, added) == ((None, [PID]) if error is None else ("code", []))
+    assert (problem, [*book.progress()]) == ((None, [PID]) if error is None else ("code", []))
 
 
 async def test_each_recovery_code_is_warned_of_once_while_a_notice_waits(
@@ -149,5 +156,5 @@ async def test_each_recovery_code_is_warned_of_once_while_a_notice_waits(
         with trio.move_on_after(60):
             await notices._deliver()
         assert server.letters == [HEAD.warning(READER, "en")] * letters
-    book.remove(PID)
+    ConfirmationCodes(book).end_notices(PID)
     assert not book.warned_of(PID)

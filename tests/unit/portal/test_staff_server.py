@@ -5,6 +5,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -24,17 +25,14 @@ from p2pledger.portal.staff.browser_signing import BrowserSigner, signed_request
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import RecordRequestForm, RecordRequests
 from p2pledger.portal.staff.routes import BODY_BYTES_MAX, StaffRoutes, staff_routes
-from p2pledger.portal.staff.sign_in import (
-    RETURN_PATH,
-    SESSIONS_PER_PERSON_MAX,
-    CodeFlow,
-    RelyingParty,
-    SignedIn,
-    SignIns,
-)
+from p2pledger.portal.staff.session_store import SESSIONS_PER_PERSON_MAX, SignIns
+from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, RelyingParty, SignedIn
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from p2pledger.vault.custodian_wire import PageReply, WindowContent
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.summary_wire import ALERT, ListPage, RecordWindow
@@ -50,10 +48,20 @@ PEOPLE = {name: name.title() for name in ("dr-weber", "audit", "clerk", "root", 
 class Consoles:
     place: Place
     provider: PasswordlessProvider
-    routes: StaffRoutes
+    servers: list[StaffRoutes]
 
-    def browser(self) -> httpx2.AsyncClient:
-        transport = httpx2.ASGITransport(Starlette(routes=self.routes.all()))
+    @property
+    def routes(self) -> StaffRoutes:
+        return self.servers[0]
+
+    def browser(self, *servers: StaffRoutes) -> httpx2.AsyncClient:
+        """Return a browser whose requests go to these servers, or to all, in turn."""
+        apps = cycle([Starlette(routes=one.all()) for one in servers or self.servers])
+
+        async def balancer(*request: Any) -> None:
+            await next(apps)(*request)
+
+        transport = httpx2.ASGITransport(balancer)
         return httpx2.AsyncClient(transport=transport, base_url=BASE, headers={"origin": BASE})
 
     async def way_back(self, browser: httpx2.AsyncClient, subject: str) -> str:
@@ -95,16 +103,18 @@ class Consoles:
 
 
 @asynccontextmanager
-async def consoles_in(folder: Path, **genesis: Any) -> AsyncIterator[Consoles]:
+async def consoles_in(folder: Path, servers: int = 1, **genesis: Any) -> AsyncIterator[Consoles]:
     async with place_in(folder, **genesis) as place, trio.open_nursery() as nursery, client(20) as http:
         port, wallet = await free_port(), place.organisation
         provider = PasswordlessProvider(f"http://127.0.0.1:{port}", "consoles", BASE + RETURN_PATH, PEOPLE)
-        flow = CodeFlow(RelyingParty(BASE, await served(nursery, provider.app(), port), "consoles"), http)
+        party = RelyingParty(BASE, await served(nursery, provider.app(), port), "consoles")
         ledger, vault = place.running.ledger.as_account(wallet.account), Vault(MemoryStore(), wallet.custodian.box)
-        employer = Employer(lambda: ledger, lambda: wallet, place.tables, place.folder / "staff.csv")
-        yield Consoles(
-            place, provider, staff_routes(employer, flow, {"root", "clerk"}, {}, vault, lambda: {"spare": 1})
-        )
+
+        def server() -> StaffRoutes:
+            employer = Employer(lambda: ledger, lambda: wallet, place.tables, place.folder / "staff.csv")
+            return staff_routes(employer, CodeFlow(party, http), {"root", "clerk"}, {}, vault, lambda: {"spare": 1})
+
+        yield Consoles(place, provider, [server() for _ in range(servers)])
         nursery.cancel_scope.cancel()
 
 
@@ -258,11 +268,14 @@ async def test_the_organisation_cosigns_only_the_request_that_it_drafted(tmp_pat
                 signed_request(consoles.slip(device, *operations), drafted, device.account)
 
 
-def test_sign_ins_end_by_time_and_by_number() -> None:
+def test_sign_ins_end_by_time_and_by_number(each_database: str, tmp_path: Path) -> None:
     now_s = 0.0
-    sign_ins = SignIns(lambda: now_s)
-    cookies = [sign_ins.begin(SignedIn("a", "A", 10.0, None)) for _ in range(SESSIONS_PER_PERSON_MAX + 1)]
+    sign_ins = SignIns(
+        Store(Location(tmp_path / "sessions.db"), StoreKeys.derive(bytes(32), "test"), lambda: now_s), "realm"
+    )
+    cookies = [sign_ins.begin(SignedIn("a", "A", 10.0, None), str(at)) for at in range(SESSIONS_PER_PERSON_MAX + 1)]
     assert [sign_ins.find(one) is not None for one in cookies] == [False, *[True] * SESSIONS_PER_PERSON_MAX]
+    assert SignIns(sign_ins.store, "another provider").find(cookies[-1]) is None
     now_s = 10.0
     assert sign_ins.find(cookies[-1]) is None
 

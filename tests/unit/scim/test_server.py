@@ -18,7 +18,10 @@ from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.scim import server
 from tests.unit.cli.town import run, said
 from tests.unit.execution.ledger import GENESIS_MS
-from tests.unit.scim.provider import BASE, USER
+from tests.unit.scim.provider import BASE, GROUP, USER
+from tests.unit.store.probes import unreachable
+
+PATCH = "urn:ietf:params:scim:api:messages:2.0:PatchOp"
 
 
 @pytest.mark.slow
@@ -36,6 +39,27 @@ async def test_a_request_needs_the_token_and_a_body_within_the_limit(
         made = await http.post("Users", json=user)
         assert (made.status_code, made.headers["content-type"]) == (201, "application/scim+json")
         assert (await http.get(made.headers["location"])).json()["userName"] == "anna"
+
+
+@pytest.mark.slow
+async def test_changes_to_one_group_at_two_servers_are_all_kept(each_database: str, tables: Tables) -> None:
+    headers, statuses = {"Authorization": f"Bearer {issue_token(tables)}"}, []
+    transports = [httpx2.ASGITransport(server.scim_app(tables, BASE)) for _ in range(2)]
+    one, other = (httpx2.AsyncClient(transport=each, base_url=BASE, headers=headers) for each in transports)
+    group = (await one.post("Groups", json={"schemas": [GROUP], "displayName": "Ward"})).headers["location"]
+
+    async def add(http: httpx2.AsyncClient, member: str) -> None:
+        operation = {"op": "add", "path": "members", "value": [{"value": member}]}
+        statuses.append((await http.patch(group, json={"schemas": [PATCH], "Operations": [operation]})).status_code)
+
+    async with trio.open_nursery() as nursery:
+        for http, member in zip((one, other) * 3, "abcdef", strict=True):
+            nursery.start_soon(add, http, member)
+    assert statuses == [204] * 6
+    assert sorted(member["value"] for member in (await other.get(group)).json()["members"]) == [*"abcdef"]
+    with unreachable():
+        answers = [await one.get("Groups"), await one.delete(group), await one.get(httpx2.URL(BASE).join("/readyz"))]
+    assert [answer.status_code for answer in answers] == [503] * 3
 
 
 @pytest.fixture

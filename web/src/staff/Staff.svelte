@@ -24,6 +24,8 @@
     token: told.session.unconfirmed,
     provider: told.session.noProvider,
     list: told.session.noList,
+    storage: told.session.noStorage,
+    database: told.session.noDatabase,
   }))
   const CLINICIANS = ['physician', 'nurse', 'pharmacist', 'paramedic', 'therapist']
   const refusal = REFUSALS.get(new URLSearchParams(location.search).get('refused') ?? '')
@@ -55,7 +57,8 @@
     return () => clearTimeout(timer)
   })
 
-  function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
+  function screensOf({ role, mayBreakGlass, isOperator, isEmergencyOnly }: Me): Record<string, string> {
+    if (isEmergencyOnly && mayBreakGlass) return { emergency: told.nav.emergency }
     const practitioner = { ask: told.nav.ask, ...(CLINICIANS.includes(role ?? '') && { room: told.nav.room }), ...(mayBreakGlass && { emergency: told.nav.emergency }), confirm: told.nav.confirm }
     return {
       ...(role === 'clerk' && { desk: told.nav.desk }),
@@ -82,6 +85,7 @@
     <button class="quiet" onclick={() => post('sign-out').finally(find)}>{told.session.signOut}</button>
   </Header>
   <main class="wide">
+    {#if me.isEmergencyOnly}<p class="note warning" role="status">{told.session.emergencyOnly}</p>{/if}
     {#key `${me.subject} ${screen}`}
       {#if !screen}
         <Title text={told.session.noRole} lead={REFUSALS.get('role')} />

@@ -21,6 +21,8 @@ export interface Me {
   /** The URL of the patients' portal. */
   portal: string | null
   isOperator: boolean
+  /** The database was unreachable at the sign-in, so only emergency notes can be opened. */
+  isEmergencyOnly: boolean
   mayBreakGlass: boolean
   hasFreshFactor: boolean
   devices: Device[]

@@ -1,7 +1,8 @@
 """Let a privacy officer decide erasure requests in the organisation's name."""
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from functools import partial
 
 import trio
@@ -45,7 +46,6 @@ class Deletions:
     vault: Vault
     plans: ErasurePlans
     replica_holders: Callable[[], Collection[bytes]]
-    _lock: trio.Lock = field(default_factory=trio.Lock)
 
     async def describe(self, erase_id: bytes) -> Deletion:
         """Return the details of an erasure request that concerns our organisation."""
@@ -83,7 +83,7 @@ class Deletions:
 
     async def refuse(self, erase_id: bytes, basis: ErasureBasis, officer: str) -> int:
         """Refuse a request and keep all its records. Return the height of the decision."""
-        async with self._lock:
+        async with self._deciding():
             await self._undecided(erase_id)
             return await self._decide(erase_id, officer, partial(self._decider().refuse, erase_id, basis))
 
@@ -92,7 +92,7 @@ class Deletions:
 
         Return the decision's height.
         """
-        async with self._lock:
+        async with self._deciding():
             erasure = await self._undecided(erase_id)
             letter = await trio.to_thread.run_sync(self._letters().of, erasure)
             if letter is None:
@@ -107,11 +107,15 @@ class Deletions:
 
     async def resume(self, erase_id: bytes) -> None:
         """Finish a decision that was interrupted."""
-        async with self._lock:
+        async with self._deciding():
             if (await erasure_of(self.employer.ledger(), erase_id)).decided is None:
                 raise Rejected(Code.E_STATE, "this request has not been decided yet")
             await trio.to_thread.run_sync(self._decider().resume, erase_id)
             await trio.to_thread.run_sync(self._letters().forget, erase_id)
+
+    def _deciding(self) -> AbstractAsyncContextManager[None]:
+        """Let all staff servers take turns. Two requests can concern the same records, so there is only one lock."""
+        return self.employer.tables.locks.hold("erasure decisions")
 
     async def _decide(self, erase_id: bytes, officer: str, send: Callable[[], object]) -> int:
         await trio.to_thread.run_sync(send)
