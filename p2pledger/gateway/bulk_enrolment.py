@@ -13,17 +13,18 @@ import msgspec
 import trio
 
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.imported import is_first_import, read_old_file, remove_imported
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.people.patient_lists import AllPatients, PatientList, PatientPage
 from p2pledger.gateway.upstream.charts import fetch_by_id
 from p2pledger.http.errors import RequestError
-from p2pledger.node.home.home import read_bounded, replace_file
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
 from p2pledger.records.vault import Progress
+from p2pledger.store.errors import LockBusy
+from p2pledger.store.store import Store
 from p2pledger.vault.enrolment_wire import ENTRIES_MAX, EnrolledPatient, PatientEntry, detailed_entry
 
-POSITION = "enrolment.json"
-_POSITION_BYTES_MAX = 1024 * 1024
+_TABLE, _ROW = "positions", b"bulk enrolment"
 _BATCH = 2_000
 """Pages are joined until they have this many records, because a commit of the custodian's database is expensive."""
 _BATCH_BYTES = 16 * 1024 * 1024
@@ -36,7 +37,7 @@ _CONFIRM_EVERY_S = 2.0
 
 
 class Position(msgspec.Struct, kw_only=True):
-    """How far a run has got. It is stored in the gateway's folder after each batch."""
+    """How far a run has got. It is kept in the gateway's store after each batch."""
 
     format: str = "p2pledger/enrolment-position/1"
     upstream: str
@@ -75,30 +76,43 @@ class BulkEnrolment:
     """One run of `gateway enrol`. It holds only a few batches in memory, however many patients there are."""
 
     patients: UpstreamPatients
-    folder: Path
+    store: Store
     progress: Progress
     report: Callable[[Finding], None]
 
-    async def run(self, listed: PatientList | None = None) -> Position:
+    async def run(self, listed: PatientList | None = None, *, may_resume: bool = True) -> Position:
         """Enrol everybody from the stored position on, and return the totals once the chain has confirmed them.
 
-        The list is by default that of all patients. Raises Unavailable if the upstream server, the custodian service or
-        the chain fails; the position is kept.
+        The list is by default that of all patients. Raises Unavailable if the upstream server, the custodian service,
+        the chain or the database fails; the position is kept. Raises ConfigError if another run is under way.
         """
-        listed = listed or AllPatients(self.patients.upstream)
         try:
-            position, page = await self._resumed(listed)
-            await self._enrol_from(listed, page, position)
+            async with self.store.locks.hold("bulk enrolment", wait_s=0):
+                if not may_resume:
+                    await self._forget_position()
+                return await self._run(listed or AllPatients(self.patients.upstream))
+        except LockBusy as error:
+            raise ConfigError(
+                "another 'gateway enrol' is running for this gateway, or has stopped within the last ten seconds"
+            ) from error
         except RequestError as failure:
             reason = failure.reason or failure.fault.text
             raise Unavailable(f"cannot list the upstream server's patients: {reason}") from failure
-        (self.folder / POSITION).unlink(missing_ok=True)
+
+    async def _run(self, listed: PatientList) -> Position:
+        position, page = await self._resumed(listed)
+        await self._enrol_from(listed, page, position)
+        await self._forget_position()
         return position
 
+    async def _forget_position(self) -> None:
+        await trio.to_thread.run_sync(self.store.delete, _TABLE, [_ROW])
+
     async def _resumed(self, listed: PatientList) -> tuple[Position, PatientPage]:
-        with suppress(FileNotFoundError, msgspec.DecodeError, RequestError):  # There is no position, or it has expired.
-            position = msgspec.json.decode(read_bounded(self.folder / POSITION, _POSITION_BYTES_MAX), type=Position)
-            if position.upstream == listed.name and position.next_url is not None:
+        data = await trio.to_thread.run_sync(self.store.get, _TABLE, _ROW)
+        position = None if data is None else msgspec.json.decode(data, type=Position)
+        if position is not None and position.upstream == listed.name and position.next_url is not None:
+            with suppress(RequestError):  # The link has expired.
                 return position, await listed.start(position.next_url)
         return Position(upstream=listed.name), await listed.start(None)
 
@@ -205,7 +219,17 @@ class BulkEnrolment:
         position.new += sum(one.is_new for one in result.patients.values())
         position.failed += sum(not one.is_enrolled for one in findings)
         position.noted += sum(one.is_enrolled for one in findings)
-        await trio.to_thread.run_sync(replace_file, self.folder / POSITION, msgspec.json.encode(position))
+        await trio.to_thread.run_sync(self.store.put, _TABLE, {_ROW: msgspec.json.encode(position)})
+
+
+def import_enrolment_position(folder: Path, store: Store) -> None:
+    """Move an interrupted run's `enrolment.json` into the store, unless that has a position of its own."""
+    path = folder / "enrolment.json"
+    if (old := read_old_file(path, Position)) is not None:
+        with store.transaction() as rows:
+            if is_first_import(rows, f"enrolment {old.next_url}") and rows.get(_TABLE, _ROW) is None:
+                rows.put(_TABLE, {_ROW: msgspec.json.encode(old)})
+    remove_imported(path, folder / "enrolment.lock")
 
 
 def _is_enrollable(item: ExtractedResource) -> bool:

@@ -203,7 +203,7 @@ class RoleLimitsSection(_Section, frozen=True):
 
 
 class LimitsSection(_Section, frozen=True):
-    """Limits on the load of each worker process. Those for one caller and for exports hold for the whole gateway."""
+    """Limits on the load of each worker process. Those for one caller hold for the whole gateway."""
 
     requests: Annotated[int, Meta(ge=1, le=10_000)] = 200
     """Requests in progress at one time, from all callers together."""
@@ -222,7 +222,7 @@ class LimitsSection(_Section, frozen=True):
     between requests. The process needs several times as much memory.
     """
     exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024
-    """Total size of the bulk exports on disk. Each is kept for a day, unless its client deletes it."""
+    """Total size of the stored bulk exports. Each is kept for a day, unless its client deletes it."""
     document_mib: Annotated[int, Meta(ge=16, le=2_048)] = 256
     """The most [file content](../guides/documents.md#large-files) that one request may write or read. While a request
     lasts, its files are kept encrypted in the gateway's folder.
@@ -248,6 +248,19 @@ class LeasesSection(_Section, frozen=True):
     """
     trust_s: Annotated[float, Meta(ge=0, le=1)] = 1.0
     """The longest time between a revocation at your node and the last answer. 0: ask the node before every answer."""
+
+
+class ExportsSection(_Section, frozen=True):
+    """Where the files of [bulk exports](../guides/gateway-export.md) are kept. They are encrypted."""
+
+    store: str = ""
+    """s3://BUCKET/PREFIX, with a prefix of its own, or a folder. Empty: `exports/` in the gateway's folder. With
+    `store.url`, exports are refused until this names a place that all gateways share. A bucket needs the extra `s3`.
+    """
+    s3_endpoint: str = ""
+    """The URL of an S3-compatible store, such as https://s3.example.org. Leave it empty for Amazon S3."""
+    s3_region: str = "us-east-1"
+    """The region of the S3 bucket, which is used to sign requests."""
 
 
 class GatewayConfig(_Section, frozen=True):
@@ -301,6 +314,7 @@ class GatewayConfig(_Section, frozen=True):
     leases: LeasesSection = LeasesSection()
     limits: LimitsSection = LimitsSection()
     store: StoreSection = StoreSection()
+    exports: ExportsSection = ExportsSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least severe level that is logged."""
     log_format: Literal["json", "console"] = "json"
@@ -378,6 +392,8 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
         raise ConfigError(f"{source}: {error}") from error
     _check_url("base", config.base, ("https", "http"))
     config.store.check()
+    if "://" in config.exports.store and not config.exports.store.startswith("s3://"):
+        raise ConfigError("exports.store must be s3://BUCKET/PREFIX or a folder; put a server's URL into s3_endpoint")
     if config.overlay is not None:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)

@@ -4,7 +4,17 @@ A resource that a caller must not learn about gets the same error as a missing o
 """
 
 from p2pledger.http.errors import BUSY, Fault, RequestError
-from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import (
+    Code,
+    InvalidInput,
+    PeerFault,
+    ProofError,
+    Refused,
+    Rejected,
+    StoreError,
+    Unavailable,
+)
+from p2pledger.store.errors import LockBusy
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
 DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")
@@ -24,6 +34,13 @@ NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json and applicat
 NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")
 TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
 NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)
+NO_STORE = Fault(
+    503,
+    "transient",
+    "This request needs the gateway's database or file store, which is down. Try again shortly; searches still work.",
+    retry_s=10,
+)
+_LOCKED = Fault(503, "transient", "Another request with the same condition is in progress. Try again.", retry_s=5)
 NO_UPSTREAM = Fault(502, "transient", "The upstream FHIR server did not return a valid answer.", retry_s=10)
 WRONG_PATIENT = Fault(
     502, "exception", "The upstream FHIR server returned another patient's records, so none are shown."
@@ -42,6 +59,8 @@ def fault_of(error: BaseException) -> Fault:
             if error.code in (Code.E_BUSY, Code.E_QUOTA):
                 return BUSY if error.code is Code.E_BUSY else DENIED
             return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED, Code.E_STALE) else DENIED
+        case StoreError() | LockBusy():
+            return _LOCKED if isinstance(error, LockBusy) else NO_STORE
         case Unavailable() | ProofError() | PeerFault():
             return NO_LEDGER
         case InvalidInput():

@@ -136,7 +136,7 @@ async def may_miss_merges(setup: GatewaySetup) -> bool:
     """Return whether the upstream server cannot say which Patients have changed. Other checks report its failures."""
     async with upstream_patients(setup) as patients:
         with trio.move_on_after(setup.config.limits.check_s), suppress(RequestError):
-            changes = None if patients is None else ChangedLinks(patients.upstream, setup.folder, 0, setup.now_s)
+            changes = None if patients is None else ChangedLinks(patients.upstream, setup.open_store(), 0, setup.now_s)
             return changes is not None and not await changes.is_offered()
     return False
 

@@ -33,8 +33,8 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import DENIED, NOT_FOUND
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
-from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import Practitioner, chart_from_reply
 from p2pledger.gateway.precheck.chart import Chart
@@ -49,6 +49,10 @@ from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import BAD_TOKEN, RequestError
 from p2pledger.moved import names_of
+from p2pledger.storage.files import make_folder
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import PersonKeys
@@ -176,13 +180,16 @@ async def _run_custodian(
         )
         directory = WalletDirectory(custodian, ledger, keys, await _fhir_id_of(custodian, keys))
         ledgers, folder = Ledgers(ledger), own.folder / keys.organisation.hex()
+        make_folder(folder)
+        secret = blake2b(own.token.encode(), digest_size=32).digest()
+        store = Store(Location(folder / "gateway.db", journal="wal"), StoreKeys.derive(secret, "gateway"), own.now_s)
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
         records, urls = (
             VaultReader([VaultCustodian(custodian, holder.name, "")], directory, sessions),
             BaseUrls(base, None),
         )
-        exports = Exports(ExportFolder(folder / "exports", own.now_s), records, nursery, own.now_s)
-        interface, cursors = VAULT.for_patients(), Cursors(blake2b(own.token.encode(), digest_size=32).digest())
+        exports = Exports(ExportStore(store, folder), records, nursery, own.now_s)
+        interface, cursors = VAULT.for_patients(), Cursors(secret)
         fhir = FhirApi(
             reads=Reads(interface, directory, records, urls, cursors, ReadOnly()),
             provider=LocalToken(own.token, directory.patient, own.now_s),

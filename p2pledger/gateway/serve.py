@@ -64,7 +64,7 @@ async def run(
             nursery.start_soon(running.subscription_sender.notify_always)
             if (patients := running.directory.enrolment) is not None and patients.changes is not None:
                 nursery.start_soon(patients.changes.sweep_always, patients.enrol)
-            await nursery.start(running.exports.clean_always)
+            nursery.start_soon(running.exports.clean_always)
             await nursery.start(serve_at, ops, _server_config(config.ops_listen, config, is_public=False))
             await nursery.start(_stop_at_sigterm, stopping)
         if workers is not None:

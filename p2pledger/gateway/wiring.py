@@ -43,17 +43,18 @@ from p2pledger.gateway.federation.discovery import PatientFinder
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.folder import LABELS, STAFF
+from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
-from p2pledger.gateway.operations.export_files import ExportFolder, ExportLimits
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.operations.member_requests import MemberRequests
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
-from p2pledger.gateway.operations.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.operations.subscription_store import SubscriptionStore, allowed_by
 from p2pledger.gateway.operations.subscriptions import Subscriptions
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient
 from p2pledger.gateway.people.changed_links import ChangedLinks
@@ -62,7 +63,9 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import REMOTE, VAULT
+from p2pledger.gateway.search.page_orders import PageOrders
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
+from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -75,6 +78,7 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.conditions import ConditionLocks
 from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.health.records.versions import RecordSupersede
@@ -91,6 +95,8 @@ from p2pledger.wallet.consents import ConsentCard
 
 _OTHERS_SHARE = 0.7
 """The fraction of a request's time limit that another member may use, which leaves time to answer without it."""
+_HINTS_SHARE = 0.1
+"""The fraction of a request's time limit that it may wait for hints, before it goes on without the database."""
 _log = structlog.get_logger()
 
 
@@ -196,12 +202,6 @@ class GatewaySetup:
         """Load the labelling policy from the gateway's folder. Raise InvalidInput if a code table is malformed."""
         return LabellingPolicy.of_folder(self.folder / LABELS)
 
-    def export_folder(self) -> ExportFolder:
-        """Return the folder for bulk exports."""
-        return ExportFolder(
-            self.folder / "exports", self.now_s, ExportLimits(size=self.config.limits.exports_mib * 2**20)
-        )
-
     @property
     def file_space(self) -> FileSpace:
         """Where requests hold large files."""
@@ -271,6 +271,7 @@ class _Parts:
     http: httpx2.AsyncClient
     upstream: Upstream | None
     store: Store
+    hints: Hints
 
 
 @asynccontextmanager
@@ -292,23 +293,29 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         handles = CompartmentHandles(
             custodian.organisation, custodian.handles, upstream, lambda: ledger.epochs.can(RecordSupersede)
         )
-        enrolment = _watching_links(setup, setup.patients(upstream, custodian))
+        enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
         directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
         tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), custodian)
         decisions, sessions, leases = _access_parts(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
         nursery.start_soon(_register_gateway_key, directory, staff_keys, closer.keeper, tried)
-        parts = _Parts(directory, decisions, sessions, leases, details, links, http, upstream, store)
+        parts = _Parts(
+            directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
+        )
         own_records, writes, extra_routes = _overlay(setup, parts, policy) or _vault(setup, parts)
-        exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
-        sender = _subscription_sender(setup, directory, http)
+        exports = Exports(ExportStore.configured(store, setup.folder, config), own_records, nursery, setup.now_s)
+        sender = SubscriptionSender(
+            SubscriptionStore(store), directory, http, allowed_by(config.subscriptions), setup.now_s
+        )
         chart, remotes = _sources(setup, own_records, parts)
         interface = writes.interface if isinstance(writes, OverlayWriter) else VAULT
         extra_routes.append(ExportHandler(exports, interface, setup.urls))
         if config.subscriptions:
             interface = interface.with_subscriptions()
             extra_routes.append(SubscriptionHandler(Subscriptions(sender, setup.urls)))
-        reads = Reads(interface, directory, chart, setup.urls, Cursors(staff_keys.cursor_key()), writes)
+        reads = Reads(
+            interface, directory, chart, setup.urls, Cursors(staff_keys.cursor_key()), writes, PageOrders(parts.hints)
+        )
         extra_routes.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
         fhir = FhirApi(
             reads=reads,
@@ -333,12 +340,18 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         nursery.cancel_scope.cancel()
 
 
-def _watching_links(setup: GatewaySetup, patients: UpstreamPatients | None) -> UpstreamPatients | None:
+def _hints(setup: GatewaySetup, store: Store, nursery: trio.Nursery) -> Hints:
+    hints = Hints.beside(store, _HINTS_SHARE * setup.config.limits.request_s)
+    nursery.start_soon(hints.save_always)
+    return hints
+
+
+def _watching_links(setup: GatewaySetup, store: Store, patients: UpstreamPatients | None) -> UpstreamPatients | None:
     if patients is None:
         return None
     leases = setup.config.leases  # Whoever has switched leases off wants nothing to be reused.
     fresh_s = leases.trust_s if leases.length_s else 0
-    return replace(patients, changes=ChangedLinks(patients.upstream, setup.folder, fresh_s, setup.now_s))
+    return replace(patients, changes=ChangedLinks(patients.upstream, store, fresh_s, setup.now_s))
 
 
 def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None) -> Provider:
@@ -348,13 +361,6 @@ def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream 
     if config.mode == "overlay" and upstream is not None:
         servers.append(upstream.base)
     return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, config.services, servers)
-
-
-def _subscription_sender(
-    setup: GatewaySetup, directory: MemberDirectory, http: httpx2.AsyncClient
-) -> SubscriptionSender:
-    folder = SubscriptionFolder(setup.folder / "subscriptions")
-    return SubscriptionSender(folder, directory, http, allowed_by(setup.config.subscriptions), setup.now_s)
 
 
 def _overlay(
@@ -367,12 +373,14 @@ def _overlay(
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
-    records, routes = OverlayReader(upstream, authoriser, limits.patients), list[RouteGroup]()
+    records = OverlayReader(upstream, authoriser, limits.patients, Locator(parts.hints, "upstream"))
+    routes = list[RouteGroup]()
     if setup.welcome:
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
-    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay), routes
+    locks = ConditionLocks(parts.store.locks)
+    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks), routes
 
 
 def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:
@@ -385,6 +393,7 @@ def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter
         list(_custodians(setup, parts.links, directory.custodian)),
         directory,
         parts.sessions,
+        locator=Locator(parts.hints, "vaults"),
         file_space=setup.file_space,
     )
     return records, VaultWriter(directory, records, VersionSupport(directory.ledger), setup.urls.base), []
@@ -410,12 +419,16 @@ def _sources(
         own.upstream if isinstance(own, OverlayReader) else None,
         _OTHERS_SHARE * config.limits.request_s,
     )
+    hints, space = parts.hints, setup.file_space
+    remote_reader = partial(RemoteGatewayReader, upstream=upstream, file_space=space)
     remotes = [
-        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream, file_space=setup.file_space)
+        remote_reader(one, directory, parts.decisions, parts.http, locator=Locator(hints, f"member {one.name}"))
         for one in setup.remotes
     ]
     others = [
-        ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), timeout_s)
+        ChartSource(
+            one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base, hints), timeout_s
+        )
         for one, reader in zip(setup.remotes, remotes, strict=True)
         if one.is_merged
     ]
@@ -424,12 +437,11 @@ def _sources(
     ):
         if vault.people:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
-            vault_reader = VaultReader([vault], directory, parts.sessions, file_space=setup.file_space)
-            others.append(
-                ChartSource(title, vault.custodian.organisation, vault_reader, None, Aliases(name, None), timeout_s)
-            )
+            locator, aliases = Locator(hints, f"vault {name}"), Aliases(name, None, hints)
+            vault_reader = VaultReader([vault], directory, parts.sessions, locator=locator, file_space=space)
+            others.append(ChartSource(title, vault.custodian.organisation, vault_reader, None, aliases, timeout_s))
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
-    return MergedReader(ours, others) if others else own, remotes
+    return MergedReader(ours, others, locator=Locator(hints, "merged")) if others else own, remotes
 
 
 def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:

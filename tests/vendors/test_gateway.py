@@ -125,7 +125,7 @@ async def test_enrolment_goes_past_an_offset_limit_and_continues_a_list_of_ids(t
         for name in names:
             place.behind.put({"resourceType": "Patient", "id": name})
         patients, failing = place.running.directory.enrolment, {"/fhir/Patient/p2"}
-        enrolment = BulkEnrolment(patients, place.folder, lambda *_: None, findings.append)
+        enrolment = BulkEnrolment(patients, place.running.store, lambda *_: None, findings.append)
         intercept(mock, lambda one: one.target in failing and Response(500))
         monkeypatch.setattr(patient_lists, "_IDS_ON_PAGE", 2)
         with pytest.raises(Unavailable):

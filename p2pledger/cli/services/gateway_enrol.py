@@ -40,10 +40,9 @@ def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None
     import trio
 
     from p2pledger.cli.services.gateway import load_gateway_setup
-    from p2pledger.gateway.bulk_enrolment import POSITION, BulkEnrolment
+    from p2pledger.gateway.bulk_enrolment import BulkEnrolment, import_enrolment_position
     from p2pledger.gateway.people.patient_lists import NamedPatients, members_of
     from p2pledger.gateway.wiring import upstream_patients
-    from p2pledger.storage.home_lock import exclusive_lock
 
     if ids is not None and group is not None:
         raise click.UsageError("give either --ids or --group")
@@ -61,15 +60,14 @@ def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None
                     raise ConfigError(f"{folder} enrols no patients: it needs overlay mode and overlay.enrol = true")
                 listed = None if named is None else NamedPatients(patients.upstream, named)
                 listed = listed if group is None else await members_of(patients.upstream, group)
-                return await BulkEnrolment(patients, folder, progress, report).run(listed)
+                store = setup.open_store()
+                await trio.to_thread.run_sync(import_enrolment_position, folder, store)
+                return await BulkEnrolment(patients, store, progress, report).run(listed, may_resume=not restart)
 
-    with exclusive_lock(folder / "enrolment.lock", "another 'gateway enrol' is running for this gateway"):
-        if restart:
-            (folder / POSITION).unlink(missing_ok=True)
-        try:
-            done = trio.run(work)
-        except Unavailable as error:
-            raise Unavailable(f"{error}. Run this command again to continue") from error
+    try:
+        done = trio.run(work)
+    except Unavailable as error:
+        raise Unavailable(f"{error}. Run this command again to continue") from error
     say(
         f"{counted(done.seen, 'record', 'records')} read: {done.new} newly enrolled, {done.failed} not enrolled, "
         f"{done.noted} to look into"

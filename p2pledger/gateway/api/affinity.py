@@ -1,9 +1,8 @@
 """Decide which worker process answers a request.
 
-Any worker accepts connections, but all requests of one caller are answered by the same one. Leases, nonces, the order
-of paged results, vault accesses and the limits for one caller therefore work as in a single process. The first worker
-handles what belongs to the whole gateway: exports, subscriptions, and the requests of other members, which carry no
-token.
+Any worker accepts connections, but all requests of one caller are answered by the same one. Leases, nonces, vault
+accesses and the limits for one caller therefore work as in a single process. The first worker handles the requests of
+other members, which carry no token.
 """
 
 from dataclasses import dataclass
@@ -40,10 +39,9 @@ class Affinity:
     def wrap(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
         """Wrap an endpoint so that each request runs in the right worker. The result may raise RequestError."""
         endpoint_id = self.forwarding.register(partial(_answer_forwarded, endpoint))
-        is_shared = "$export" in route or route.startswith("/Subscription")
 
         async def answer(request: Request) -> Response:
-            worker = 0 if is_shared else await self._callers_worker(request, limit_s)
+            worker = await self._callers_worker(request, limit_s)
             if worker == self.number:
                 return await endpoint(request)
             # The request may first wait for its turn there.

@@ -128,9 +128,7 @@ class ExportHandler:
             raise RequestError(_SERVICES_ONLY)
 
     async def _status(self, query: RecordQuery, job: str) -> HttpReply:
-        await self.exports.resume(query, job)
-        found = await self.exports.finished(owner_of(query), job)
-        if found is None:
-            progress = f"{self.exports.charts_written(job)} charts written"
-            return empty(202, {"Retry-After": str(_RETRY_S), "X-Progress": progress})
-        return manifest_reply(self.urls, job, *found)
+        status = await self.exports.status(query, job)
+        if status.manifest is None:
+            return empty(202, {"Retry-After": str(_RETRY_S), "X-Progress": f"{status.charts_written} charts written"})
+        return manifest_reply(self.urls, job, status.manifest, status.expires_s)

@@ -23,6 +23,7 @@ from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
 from p2pledger.gateway.api.streaming import StreamedResponse, one_by_one, time_limit_s
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_FOUND, TOO_SLOW, fault_of
+from p2pledger.gateway.hints import sharing_hints
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
@@ -87,8 +88,9 @@ class Middleware:
             async with self._admission.admit(caller_key):
                 if (media_type := media_type_for(request, other_formats)) is None:
                     raise RequestError(NO_FORMAT)
-                with trio.move_on_after(limit_s) as timeout:
-                    reply = await handler(request)
+                async with sharing_hints():
+                    with trio.move_on_after(limit_s) as timeout:
+                        reply = await handler(request)
                 if not timeout.cancelled_caught:  # A write has happened by now, so the time limit no longer applies.
                     return await compressed(request, await formatted(request, reply, media_type))
             return await _refusal(request, TOO_SLOW)

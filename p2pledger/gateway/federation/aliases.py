@@ -5,22 +5,22 @@ patient's. In a merged chart, that encounter is `Encounter/at-NAME.5`, in its id
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
-
-from cachetools import LRUCache
 
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.editing import editable, edited, objects_in
+from p2pledger.gateway.hints import Hints, HintTable
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import target_of
 from p2pledger.http.errors import Fault, RequestError
 
 _ID_MAX, _HASH_LENGTH = 64, 24
 _HASHED = re.compile(rf"-\.[0-9a-f]{{{_HASH_LENGTH}}}")
-_LONG_IDS_MAX = 100_000
+_LONG_IDS = HintTable("long ids", lifetime_s=7 * 86_400, texts_max=200_000, is_constant=True)
+"""The ids that are too long to be prefixed, by their aliases."""
 _FORGOTTEN = Fault(400, "invalid", "An id of another source's record is no longer known. Search for the record again.")
 _Parameters = Sequence[tuple[str, str]]
 
@@ -28,28 +28,35 @@ _Parameters = Sequence[tuple[str, str]]
 class Aliases:
     """Translates between another source's ids and the ids under which we serve its records."""
 
-    def __init__(self, name: str, base: str | None) -> None:
+    def __init__(self, name: str, base: str | None, hints: Hints) -> None:
         """Prefix ids with `at-NAME.`. `base` is the URL that begins absolute references in the source's records."""
-        self.prefix, self.base = f"at-{name}.", base
-        self._long = LRUCache[str, str](_LONG_IDS_MAX)
-        """The ids that are too long to be prefixed, by their hashes."""
+        self.prefix, self.base, self._hints = f"at-{name}.", base, hints
 
     def alias(self, identifier: str) -> str:
         """Return our id for one of the source's."""
         if len(self.prefix) + len(identifier) <= _ID_MAX and not _HASHED.fullmatch(identifier):
             return self.prefix + identifier
-        hashed = f"-.{sha256(identifier.encode()).hexdigest()[:_HASH_LENGTH]}"
-        self._long[hashed] = identifier
-        return self.prefix + hashed
+        alias = f"{self.prefix}-.{sha256(identifier.encode()).hexdigest()[:_HASH_LENGTH]}"
+        self._hints.note(_LONG_IDS, {(alias,): (identifier,)})
+        return alias
 
-    def original(self, alias: str) -> str | None:
+    async def original(self, alias: str) -> str | None:
         """Return the source's id for one of ours, or None if it is not this source's. Raises RequestError."""
+        return self._original(alias, await self._long_ids([alias]))
+
+    async def _long_ids(self, texts: Iterable[str]) -> dict[str, str]:
+        """Return the source's id for each known alias with a hash that occurs in these texts."""
+        aliases = {one for text in texts for one in re.findall(re.escape(self.prefix) + _HASHED.pattern, text)}
+        found = await self._hints.find(_LONG_IDS, [(one,) for one in sorted(aliases)])
+        return {alias: identifier for (alias,), (identifier,) in found.items()}
+
+    def _original(self, alias: str, long_ids: Mapping[str, str]) -> str | None:
         if not alias.startswith(self.prefix):
             return None
         identifier = alias.removeprefix(self.prefix)
-        if _HASHED.fullmatch(identifier) and identifier not in self._long:
+        if _HASHED.fullmatch(identifier) and alias not in long_ids:
             raise RequestError(_FORGOTTEN)
-        return self._long.get(identifier, identifier)
+        return long_ids.get(alias, identifier)
 
     def record(self, item: ExtractedResource, patient: str) -> ExtractedResource:
         """Return a record with our ids. References to its patient become references to ours, `Patient/<patient>`."""
@@ -85,26 +92,27 @@ class Aliases:
             return address
         return f"{target[0]}/{self.alias(target[1])}{''.join(address.partition('/_history/')[1:])}"
 
-    def filters(self, resource_type: str, parameters: _Parameters, patient: str) -> _Parameters | None:
+    async def filters(self, resource_type: str, parameters: _Parameters, patient: str) -> _Parameters | None:
         """Return the filters with the source's ids, or None if they can only match records of other sources."""
-        found = []
+        found, long_ids = [], await self._long_ids(value for _, value in parameters)
         for name, value in parameters:
             if _holds_ids(resource_type, name):
-                value = ",".join(filter(None, (self._value(name, one, patient) for one in value.split(","))))  # noqa: PLW2901
+                values = (self._value(name, one, patient, long_ids) for one in value.split(","))
+                value = ",".join(filter(None, values))  # noqa: PLW2901
             if value:
                 found.append((name, value))
             elif not name.endswith(":not"):
                 return None
         return found
 
-    def _value(self, name: str, value: str, patient: str) -> str | None:
+    def _value(self, name: str, value: str, patient: str, long_ids: Mapping[str, str]) -> str | None:
         if ":" in value or value == f"Patient/{patient}":  # A URL means the same everywhere.
             return value
         if value == patient and name.endswith(":Patient"):
             return f"Patient/{patient}"
         address, marker, version = value.partition("/_history/")
         kind, slash, identifier = address.rpartition("/")
-        original = self.original(identifier)
+        original = self._original(identifier, long_ids)
         return None if original is None else f"{kind}{slash}{original}{marker}{version}"
 
 

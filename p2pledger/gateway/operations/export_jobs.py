@@ -2,6 +2,9 @@
 
 The chain allows each patient's records before they are written. A job does not depend on the token that started it: the
 staff list and the consents are checked as it goes, and every download needs a valid token.
+
+A job runs in the process that holds its lock. Any gateway that is polled for an unfinished job tries to get that lock,
+and so takes over from one that has died. None can do so unasked, because only the job's URL has the key to its request.
 """
 
 import json
@@ -10,11 +13,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 import structlog
 import trio
-from cachetools import LRUCache
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
@@ -22,18 +25,18 @@ from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Trail
-from p2pledger.gateway.errors import INTERNAL_ERROR, NOT_ENROLLED, NOT_FOUND, fault_of
+from p2pledger.gateway.errors import INTERNAL_ERROR, NO_STORE, NOT_ENROLLED, NOT_FOUND, fault_of
 from p2pledger.gateway.export_terms import OUTCOMES, PROOFS, ExportCriteria
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.export_files import (
+    MANIFEST_FILE,
     NO_SPACE,
-    REQUEST_FILE,
     ExportFile,
-    ExportFolder,
     ExportManifest,
     ExportOutput,
     read_lines,
 )
+from p2pledger.gateway.operations.export_store import ExportRun, ExportStore, JobState, RunEnded
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportSource, ExportTask
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.overlay_export import OverlayExport
@@ -42,15 +45,21 @@ from p2pledger.gateway.sources.vault_export import VaultExport
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import separate_account
 from p2pledger.primitives.codec import prepared
+from p2pledger.primitives.errors import StoreError
+from p2pledger.store.errors import LockBusy, StoreUnavailable
 
+T = TypeVar("T")
 SWEEP_S = 600.0
 _JOBS_AT_ONCE = 2
 _CHARTS_AT_ONCE = 4
-_FAILED_MAX = 256
+_PROGRESS_S = 2.0
+"""How often a running job stores its progress, and so notices that it was cancelled at another gateway."""
+_RETRY_S = 1.0
 _OUTAGES_MAX = 8
 """A job gives up once this many charts in a row have failed with a server error."""
 _ACCESS_S = 15 * 60
 _NOBODY = Fault(404, "not-found", "There is no such group, or none of these patients has allowed you to see anything.")
+_NOT_STORED = Fault(500, "exception", "The files of this export could not be stored. Start a new export later.")
 _WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this file. Start a new export.")
 _IGNORED = issues_of(["Unsupported parameters or types were ignored, as you asked."], "not-supported")
 _CLOSED_DUPLICATE = issues_of(["An exported patient is merged with another Patient, whose records you may not see."])
@@ -89,6 +98,16 @@ class Download:
     is_whole: bool
 
 
+@dataclass(frozen=True, slots=True)
+class ExportStatus:
+    """How far a job is."""
+
+    charts_written: int
+    expires_s: int
+    manifest: ExportManifest | None
+    """None until the job is finished."""
+
+
 class _SavedOrder(msgspec.Struct, frozen=True):
     """The part of a kick-off request that is stored, so that the job can run again after a restart."""
 
@@ -97,6 +116,8 @@ class _SavedOrder(msgspec.Struct, frozen=True):
     patients: tuple[str, ...]
     request: str
     criteria: ExportCriteria
+    sent: str = ""
+    """The request as patients' logs show it."""
 
 
 def owner_of(query: RecordQuery) -> str:
@@ -122,7 +143,6 @@ class _Job:
     source: ExportSource
     output: ExportOutput
     now_s: Callable[[], float]
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     charts_written: int = 0
     _failures: dict[str, Fault] = field(default_factory=dict)
     _outages: int = 0
@@ -192,7 +212,7 @@ class _Job:
         except Exception as error:
             self._failures[patient] = fault = fault_of(error)
             self._outages += fault.status >= 500
-            if fault in (INTERNAL_ERROR, NO_SPACE, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
+            if fault in (INTERNAL_ERROR, NO_SPACE, NO_STORE, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
                 raise
             return ()
         self.charts_written, self._outages = self.charts_written + 1, 0
@@ -200,11 +220,11 @@ class _Job:
 
 
 class Exports:
-    """The export jobs of one gateway."""
+    """Starts, runs and serves export jobs. All public methods raise RequestError or StoreError."""
 
     def __init__(
         self,
-        files: ExportFolder,
+        files: ExportStore,
         records: OverlayReader | VaultReader,
         nursery: trio.Nursery,
         now_s: Callable[[], float],
@@ -214,63 +234,39 @@ class Exports:
             VaultExport(records) if isinstance(records, VaultReader) else OverlayExport(records)
         )
         self._nursery, self._now_s = nursery, now_s
-        self._running: dict[str, _Job] = {}
-        self._failed = LRUCache[str, tuple[str, Fault]](_FAILED_MAX)
-        self._slots = trio.Semaphore(_JOBS_AT_ONCE)
-        self._resuming = trio.Lock()
+        self._launched: dict[str, trio.CancelScope] = {}
+        """The jobs that this process runs, or that wait here for their turn."""
+        self._slots, self._sweeping = trio.Semaphore(_JOBS_AT_ONCE), trio.Lock()
 
     async def start(self, order: ExportOrder) -> str:
-        """Start a job and return its name. Raises RequestError if too many exports are kept."""
-        saved = _SavedOrder(order.query.named_purpose, order.types, order.patients, order.request, order.criteria)
+        """Start a job and return its name."""
+        query = order.query
+        saved = _SavedOrder(
+            query.named_purpose, order.types, order.patients, order.request, order.criteria, query.trail.request
+        )
         name = await trio.to_thread.run_sync(self.files.begin, order.owner, msgspec.json.encode(saved))
-        self._launch(name, order)
+        self._launch(query, name)
         return name
 
-    def _launch(self, name: str, order: ExportOrder) -> None:
-        self._running[name] = _Job(order, self._source, ExportOutput(self.files, order.owner, name), self._now_s)
-        self._nursery.start_soon(self._run, name)
-
-    async def resume(self, query: RecordQuery, job: str) -> None:
-        """Run a job again from its beginning if a restart has interrupted it.
-
-        This cannot happen before its owner asks for it, because only the owner has the key to the saved request.
-        """
-        async with self._resuming:
-            owner = owner_of(query)
-            if job in self._running or job in self._failed:
-                return
-            if await trio.to_thread.run_sync(self.files.is_unfinished, owner, job):
-                data = await trio.to_thread.run_sync(self.files.read, owner, job, REQUEST_FILE)
-                saved = msgspec.json.decode(data, type=prepared(_SavedOrder))
-                query = _for_purpose(query, saved.purpose)
-                self._launch(job, ExportOrder(query, saved.types, saved.patients, saved.request, saved.criteria))
-
-    async def finished(self, owner: str, job: str) -> tuple[ExportManifest, int] | None:
-        """Return a job's manifest and when it expires, or None while it runs. Raises RequestError if it has failed."""
-        if job in self._running and self._running[job].order.owner == owner:
-            return None
-        failed_owner, fault = self._failed.get(job, ("", INTERNAL_ERROR))
-        if failed_owner == owner:
-            raise RequestError(fault)
-        return await trio.to_thread.run_sync(self.files.manifest, owner, job)
-
-    def charts_written(self, job: str) -> int:
-        """Return the progress of a running job."""
-        return self._running[job].charts_written
+    async def status(self, query: RecordQuery, job: str) -> ExportStatus:
+        """Return how far a job is, or raise the reason why it has failed. Run it here if nobody else does."""
+        state = await trio.to_thread.run_sync(self.files.state, owner_of(query), job)
+        if not state.is_finished:
+            self._launch(query, job)
+        return ExportStatus(state.charts_written, state.expires_s, await self._manifest(job, state))
 
     async def download(self, query: RecordQuery, job: str, name: str) -> Download:
-        """Return the lines of a file that the reader may see now. Raises RequestError."""
-        owner = owner_of(query)
-        found = await self.finished(owner, job)
-        file = None if found is None else next((one for one in found[0].files if one.name == name), None)
-        if found is None or file is None:
+        """Return the lines of a file that the reader may see now."""
+        manifest = await self._manifest(job, await trio.to_thread.run_sync(self.files.state, owner_of(query), job))
+        file = None if manifest is None else next((one for one in manifest.files if one.name == name), None)
+        if manifest is None or file is None:
             raise RequestError(NOT_FOUND)
         if not file.has_index:  # An earlier release wrote this file, and did not record whose lines these are.
-            data = await trio.to_thread.run_sync(self.files.read, owner, job, name)
+            data = await _in_thread(self.files.read, job, name)
             return Download(await gate.release_document(query, _DOWNLOAD, _EXPORTED, data), is_whole=True)
-        charts = await trio.to_thread.run_sync(read_lines, self.files, owner, job, file)
+        charts = await _in_thread(read_lines, partial(self.files.read, job), file)
         allowed, limit = defaultdict[str, list[ExportLine]](list), trio.Semaphore(_CHARTS_AT_ONCE)
-        query, groups = _for_purpose(query, found[0].purpose), found[0].sensitive_groups
+        query, groups = _for_purpose(query, manifest.purpose), manifest.sensitive_groups
 
         async def check(patient: str, lines: Sequence[ExportLine]) -> None:
             async with limit:
@@ -284,45 +280,97 @@ class Exports:
         return await _release_lines(query, file, [line.data for patient in charts for line in allowed[patient]])
 
     async def delete(self, owner: str, job: str) -> None:
-        """Stop a job, or delete its files. Raises NOT_FOUND."""
-        if self._failed.get(job, ("",))[0] == owner:
-            del self._failed[job]
-            return
+        """Stop a job, wherever it runs, and have its files deleted."""
         await trio.to_thread.run_sync(self.files.delete, owner, job)
-        if job in self._running:
-            self._running.pop(job).scope.cancel()
+        if job in self._launched:
+            self._launched[job].cancel()
+        self._nursery.start_soon(self._sweep, self.files.sweep)
 
-    async def clean_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Delete expired exports until cancelled. The gateway must not take requests before this has started."""
-        await self._sweep(unfinished=True)
-        task_status.started()
+    async def clean_always(self) -> None:
+        """Delete expired exports until cancelled."""
         while True:
+            await self._sweep(self.files.sweep)
+            await self._sweep(self.files.sweep_own_folder)
             await trio.sleep(SWEEP_S)
-            await self._sweep(unfinished=False)
 
-    async def _sweep(self, *, unfinished: bool) -> None:
+    async def _sweep(self, sweep: Callable[[], None]) -> None:
         try:
-            await trio.to_thread.run_sync(partial(self.files.sweep, unfinished=unfinished))
-        except (OSError, ValueError) as error:  # Perhaps somebody else has put a folder there.
-            _log.warning("exports_not_deleted", reason=type(error).__name__)
+            async with self._sweeping:
+                await _in_thread(sweep)
+        except StoreError as error:
+            _log.warning("exports_not_deleted", reason=str(error))
 
-    async def _run(self, name: str) -> None:
-        job = self._running.get(name)
-        if job is None:
-            return
+    async def _manifest(self, job: str, state: JobState) -> ExportManifest | None:
+        if not state.is_finished:
+            return None
+        data = await _in_thread(self.files.read, job, MANIFEST_FILE)
+        manifest: ExportManifest = msgspec.json.decode(data, type=prepared(ExportManifest))
+        return manifest
+
+    # Running
+
+    def _launch(self, query: RecordQuery, name: str) -> None:
+        if name not in self._launched:
+            self._launched[name] = trio.CancelScope()
+            self._nursery.start_soon(self._run, query, name)
+
+    async def _run(self, query: RecordQuery, name: str) -> None:
+        """Run a job from its beginning, unless another process does. The next poll repeats an interrupted run."""
         try:
-            with separate_account(), job.scope:
-                async with self._slots:
-                    await job.run()
-        except Exception as error:
-            fault = fault_of(error)
-            if fault is INTERNAL_ERROR:
-                _log.error("export_failed", exc_info=error)
-            with suppress(RequestError):
-                await trio.to_thread.run_sync(self.files.delete, job.order.owner, name)
-                self._failed[name] = job.order.owner, fault
+            with separate_account(), self._launched[name]:
+                async with self._slots, self.files.store.locks.hold("exports", name.encode(), wait_s=0):
+                    run, request = await trio.to_thread.run_sync(self.files.begin_run, name)
+                    await self._run_to_end(run, _order_of(query, request))
+        except* (LockBusy, RunEnded):
+            pass
+        except* StoreError as errors:
+            _log.warning("job_interrupted", job="exports", reason=str(errors.exceptions[0]))
+        except* Exception as errors:
+            _log.error("export_failed", exc_info=errors)
         finally:
-            self._running.pop(name, None)
+            del self._launched[name]
+
+    async def _run_to_end(self, run: ExportRun, order: ExportOrder) -> None:
+        """Write an export, or else store why it has failed."""
+        job = _Job(order, self._source, ExportOutput(partial(self._write, run)), self._now_s)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._report_progress, run, job)
+                await job.run()
+                nursery.cancel_scope.cancel()
+        except ExceptionGroup as errors:
+            if errors.subgroup(RunEnded) is not None:
+                return
+            fault = fault_of(errors)
+            if fault in (INTERNAL_ERROR, NO_STORE):
+                _log.error("export_failed", exc_info=errors)
+            await trio.to_thread.run_sync(self.files.fail, run, _NOT_STORED if fault is NO_STORE else fault)
+            self._nursery.start_soon(self._sweep, self.files.sweep)
+
+    async def _write(self, run: ExportRun, name: str, data: bytes) -> None:
+        """Store a file, and wait out a failover of the database. A longer outage ends the job's lock, and this run."""
+        while True:
+            with suppress(StoreUnavailable):
+                return await _in_thread(self.files.write, run, name, data)
+            await trio.sleep(_RETRY_S)
+
+    async def _report_progress(self, run: ExportRun, job: _Job) -> None:
+        while True:
+            await trio.sleep(_PROGRESS_S)
+            with suppress(StoreError):
+                await _in_thread(self.files.note_progress, run, job.charts_written)
+
+
+async def _in_thread(call: Callable[..., T], *arguments: object) -> T:
+    """Make a blocking call that a cancellation need not wait for, because a bucket can be silent for minutes."""
+    return await trio.to_thread.run_sync(call, *arguments, abandon_on_cancel=True)
+
+
+def _order_of(query: RecordQuery, request: bytes) -> ExportOrder:
+    """Return a stored request as if the caller of `query`, who is its owner, had just sent it."""
+    saved = msgspec.json.decode(request, type=prepared(_SavedOrder))
+    query = replace(_for_purpose(query, saved.purpose), trail=Trail(query.trail.origin, saved.sent or saved.request))
+    return ExportOrder(query, saved.types, saved.patients, saved.request, saved.criteria)
 
 
 def _outcome(patient: str, fault: Fault) -> bytes:

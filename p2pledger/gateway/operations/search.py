@@ -29,7 +29,7 @@ from p2pledger.gateway.requests import NOBODY, count_in, offset_in, parse, types
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
-from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
+from p2pledger.gateway.search.page_orders import PAGE_LINK_S, PageOrders, fingerprint
 from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
@@ -41,7 +41,6 @@ from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.vault.details_wire import Action
 
-_PAGE_S = 900
 _INCLUDED_MAX = 100
 """How many directory records a page link remembers, so that `$everything` does not repeat them."""
 _CHANGED = Fault(410, "conflict", "The results have changed since the first page. Start the search again.")
@@ -200,11 +199,12 @@ class SearchPages:
     def _first(
         self, path: tuple[str, ...], types: tuple[str, ...], patient: str | None, parameters: Parameters, count: int
     ) -> PageCursor:
-        ends_s = self.query.now_ms // 1000 + _PAGE_S
+        ends_s = self.query.now_ms // 1000 + PAGE_LINK_S
         return PageCursor(path, types, patient, tuple(parameters), count, self.query.caller.subject, ends_s)
 
     async def _page(self, cursor: PageCursor) -> ReleasedPage:
-        order, is_first = self.orders.get(cursor.order), not cursor.order
+        is_first = not cursor.order
+        order = None if is_first else await self.orders.get(cursor.order)
         page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
         has_more = cursor.count > 0 and cursor.start + cursor.count < max(page.total, len(page.order))
         page = page.with_warnings(cursor.warnings)

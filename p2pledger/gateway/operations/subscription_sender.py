@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED, INTERNAL_ERROR, NOT_ENROLLED, fault_of
-from p2pledger.gateway.operations.subscription_store import EndpointCheck, Subscription, SubscriptionFolder
+from p2pledger.gateway.operations.subscription_store import EndpointCheck, Subscription, SubscriptionStore
 from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.sources.ledger import authorised_pid
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -38,28 +39,31 @@ _log = structlog.get_logger()
 
 
 class SubscriptionSender:
-    """Polls for changes, and notifies the subscribers of one gateway."""
+    """Polls for changes, and notifies the subscribers of all gateways that share a store."""
 
     def __init__(
         self,
-        folder: SubscriptionFolder,
+        subscriptions: SubscriptionStore,
         directory: MemberDirectory,
         http: httpx2.AsyncClient,
         is_allowed_endpoint: EndpointCheck,
         now_s: Callable[[], float],
     ) -> None:
-        self.folder, self.is_allowed_endpoint = folder, is_allowed_endpoint
+        self.subscriptions, self.is_allowed_endpoint = subscriptions, is_allowed_endpoint
         self._directory, self._http, self._now_s = directory, http, now_s
 
     async def notify_always(self) -> None:
-        """Send notifications periodically, until cancelled."""
+        """Send notifications periodically whenever no other gateway does, until cancelled."""
+        await run_single(self.subscriptions.store, "subscriptions", self._notify_periodically)
+
+    async def _notify_periodically(self) -> None:
         while True:
             await self.notify_once()
             await trio.sleep(POLL_EVERY_S)
 
     async def notify_once(self) -> None:
-        """Notify every subscriber who has something new to fetch and is not waiting for a retry."""
-        limit = trio.Semaphore(_NOTIFICATIONS_AT_ONCE)
+        """Notify every subscriber who has something new to fetch and is not waiting for a retry. Raises StoreError."""
+        subscriptions, limit = await self.subscriptions.all(), trio.Semaphore(_NOTIFICATIONS_AT_ONCE)
 
         async def one(subscription: Subscription) -> None:
             async with limit:
@@ -71,7 +75,7 @@ class SubscriptionSender:
                     )
 
         async with trio.open_nursery() as nursery:
-            for subscription in self.folder.all():
+            for subscription in subscriptions:
                 if not subscription.is_over and subscription.next_ms <= self._now_ms:
                     nursery.start_soon(one, subscription)
 
@@ -120,17 +124,17 @@ class SubscriptionSender:
         except RequestError as failure:
             if failure.fault not in (DENIED, NOT_ENROLLED):
                 raise
-            await self.folder.change(replace(subscription, is_over=True))
+            await self.subscriptions.change(replace(subscription, is_over=True))
             return
         if state == subscription.told:
             return
         if await self._post(subscription.endpoint):
-            await self.folder.change(replace(subscription, told=state, failures=0, next_ms=0))
+            await self.subscriptions.change(replace(subscription, told=state, failures=0, next_ms=0))
             return
         failures = subscription.failures + 1
         pause_ms = min(PAUSE_FIRST_MS * 2 ** (failures - 1), PAUSE_MAX_MS)
         is_over, next_ms = failures >= FAILURES_MAX, self._now_ms + pause_ms
-        await self.folder.change(replace(subscription, failures=failures, next_ms=next_ms, is_over=is_over))
+        await self.subscriptions.change(replace(subscription, failures=failures, next_ms=next_ms, is_over=is_over))
 
     async def _post(self, endpoint: str) -> bool:
         """Send a notification, and return whether the subscriber accepted it. The response body is not read.

@@ -1,13 +1,13 @@
-"""Store subscriptions, one file for each.
+"""Keep subscriptions in the gateway's store, one row for each.
 
-Each file records the last notification, so a restarted gateway continues from there. It may repeat a notification but
-never loses one.
+Each row records the last notification, so whichever gateway sends next continues from there. It may repeat a
+notification but never loses one.
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from secrets import token_hex
 from typing import Any, Literal
 
 import httpx2
@@ -17,13 +17,16 @@ import trio
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.imported import is_first_import, remove_imported
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.node.home.home import read_bounded, write_new
+from p2pledger.node.home.home import read_bounded
+from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_members
-from p2pledger.storage.files import make_folder
+from p2pledger.store.store import Store
 
 SUBSCRIPTIONS_MAX, PER_SUBSCRIBER_MAX = 1_000, 20
+_TABLE = "subscriptions"
 _FILE_BYTES_MAX = 16 * 1024
 _TOO_MANY = Fault(429, "throttled", "There are too many subscriptions: delete one.", retry_s=3600)
 _log = structlog.get_logger()
@@ -78,60 +81,64 @@ def origin_of(url: str) -> tuple[str, str, int | None] | None:
     return parts.scheme, parts.host, parts.port
 
 
-class SubscriptionFolder:
-    """All subscriptions of a gateway, in memory and on disk."""
+@dataclass(frozen=True, slots=True)
+class SubscriptionStore:
+    """The subscriptions of all gateways that share a store. All methods raise StoreError."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._lock = trio.Lock()
-        self._subscriptions = {one.id: one for one in map(_read, folder.glob("*.json")) if one is not None}
+    store: Store
 
-    def all(self) -> Sequence[Subscription]:
-        return list(self._subscriptions.values())
+    async def all(self) -> list[Subscription]:
+        """Return all subscriptions, ordered by id."""
+        found = await trio.to_thread.run_sync(lambda: [_decoded(data) for _, data in self.store.all(_TABLE)])
+        return sorted(found, key=lambda one: one.id)
 
-    async def add(self, one: Subscription) -> None:
-        """Store a new subscription. Raise RequestError if the gateway or the subscriber has too many."""
-        async with self._lock:
-            same = [known for known in self.all() if (known.issuer, known.subject) == (one.issuer, one.subject)]
-            if len(self._subscriptions) >= SUBSCRIPTIONS_MAX or len(same) >= PER_SUBSCRIBER_MAX:
-                raise RequestError(_TOO_MANY)
-            await self._write(one)
-
-    async def change(self, one: Subscription) -> None:
-        """Update a subscription, unless it was deleted meanwhile.
-
-        If the disk is full, the change lasts until a restart.
-        """
-        async with self._lock:
-            if one.id in self._subscriptions:
-                self._subscriptions[one.id] = one
-                await self._write(one)
-
-    async def delete(self, identifier: str) -> None:
-        async with self._lock:
-            self._subscriptions.pop(identifier, None)
-            await trio.to_thread.run_sync(partial(self._path(identifier).unlink, missing_ok=True))
-
-    def get(self, query: RecordQuery, identifier: str) -> Subscription:
-        """Return one of the caller's subscriptions.
-
-        Raise NOT_FOUND whether it is missing or belongs to somebody else.
-        """
-        found = self._subscriptions.get(identifier)
-        if found is None or not found.belongs_to_caller(query):
+    async def get(self, query: RecordQuery, identifier: str) -> Subscription:
+        """Return one of the caller's subscriptions. Raise NOT_FOUND whether it is missing or somebody else's."""
+        data = await trio.to_thread.run_sync(self.store.get, _TABLE, identifier.encode())
+        if data is None or not (found := _decoded(data)).belongs_to_caller(query):
             raise RequestError(NOT_FOUND)
         return found
 
-    async def _write(self, one: Subscription) -> None:
-        await trio.to_thread.run_sync(_replace, self._path(one.id), msgspec.json.encode(one))
-        self._subscriptions[one.id] = one
+    async def add(self, one: Subscription) -> None:
+        """Store a new subscription. Raise RequestError if there are too many, in all or of its subscriber."""
+        await trio.to_thread.run_sync(self._add, one)
 
-    def _path(self, identifier: str) -> Path:
-        return self._folder / f"{identifier}.json"
+    async def change(self, one: Subscription) -> None:
+        """Update a subscription, unless it was deleted meanwhile."""
+        await trio.to_thread.run_sync(self._change, one)
+
+    async def delete(self, identifier: str) -> None:
+        await trio.to_thread.run_sync(self.store.delete, _TABLE, [identifier.encode()])
+
+    def _add(self, one: Subscription) -> None:
+        with self.store.transaction() as rows:
+            known = [_decoded(data) for _, data in rows.all(_TABLE)]
+            same = [other for other in known if (other.issuer, other.subject) == (one.issuer, one.subject)]
+            if len(known) >= SUBSCRIPTIONS_MAX or len(same) >= PER_SUBSCRIBER_MAX:
+                raise RequestError(_TOO_MANY)
+            rows.put(_TABLE, _row(one))
+
+    def _change(self, one: Subscription) -> None:
+        with self.store.transaction() as rows:
+            if rows.get(_TABLE, one.id.encode()) is not None:
+                rows.put(_TABLE, _row(one))
+
+
+def import_subscriptions(folder: Path, store: Store) -> None:
+    """Move the files in `subscriptions/` into the store. An unreadable one stays, and does not stop the gateway."""
+    old = folder / "subscriptions"
+    found = {path: one for path in old.glob("*.json") if (one := _read(path)) is not None}
+    if found:
+        with store.transaction() as rows:
+            for one in found.values():
+                if is_first_import(rows, f"subscription {one.id}"):
+                    rows.put(_TABLE, _row(one))
+    remove_imported(*found, *old.glob(f"*.{'[0-9a-f]' * 8}"))  # A crash may have left temporary files.
+    with suppress(OSError):
+        old.rmdir()
 
 
 def _read(path: Path) -> Subscription | None:
-    """Read a subscription file. Return None if it is unreadable, which must not keep the gateway from starting."""
     try:
         return read_members(Subscription, read_bounded(path, _FILE_BYTES_MAX), "a subscription")
     except (OSError, InvalidInput) as error:
@@ -139,12 +146,13 @@ def _read(path: Path) -> Subscription | None:
         return None
 
 
-def _replace(path: Path, data: bytes) -> None:
-    """Replace a file atomically."""
-    make_folder(path.parent)
-    fresh = path.with_suffix(f".{token_hex(4)}")
-    write_new(fresh, data, 0o600)
-    fresh.replace(path)
+def _row(one: Subscription) -> dict[bytes, bytes]:
+    return {one.id.encode(): msgspec.json.encode(one)}
+
+
+def _decoded(data: bytes) -> Subscription:
+    found: Subscription = msgspec.json.decode(data, type=prepared(Subscription))
+    return found
 
 
 EndpointCheck = Callable[[str], bool]

@@ -35,7 +35,7 @@ _NOT_A_SUBSCRIPTION = Fault(400, "invalid", "This is not a FHIR R4 Subscription.
 
 @dataclass(frozen=True, slots=True)
 class Subscriptions:
-    """The subscriptions of one gateway. Only its subscriber can see a subscription. All methods raise RequestError."""
+    """Only its subscriber can see a subscription. All methods raise RequestError or StoreError."""
 
     sender: SubscriptionSender
     urls: BaseUrls
@@ -46,16 +46,17 @@ class Subscriptions:
 
     async def read(self, query: RecordQuery, identifier: str) -> Released:
         """Return one of the caller's subscriptions."""
-        return await _release(query, [self.sender.folder.get(query, identifier)])
+        return await _release(query, [await self.sender.subscriptions.get(query, identifier)])
 
     async def search(self, query: RecordQuery) -> ReleasedPage:
         """Return all of the caller's subscriptions."""
-        own = [one for one in self.sender.folder.all() if one.belongs_to_caller(query)]
+        own = [one for one in await self.sender.subscriptions.all() if one.belongs_to_caller(query)]
         return ReleasedPage(await _release(query, own), self.urls.url(("Subscription",)))
 
     async def delete(self, query: RecordQuery, identifier: str) -> None:
         """Delete one of the caller's subscriptions."""
-        await self.sender.folder.delete(self.sender.folder.get(query, identifier).id)
+        found = await self.sender.subscriptions.get(query, identifier)
+        await self.sender.subscriptions.delete(found.id)
 
     async def _store(self, query: RecordQuery, data: bytes) -> Subscription:
         """Store a subscription that starts at the current state, so that past events cause no notification.
@@ -66,7 +67,7 @@ class Subscriptions:
         if not query.caller.scopes.cover(wanted.type, "s"):
             raise RequestError(NO_SCOPE)
         stored = replace(wanted, told=await self.sender.current_state(wanted))
-        await self.sender.folder.add(stored)
+        await self.sender.subscriptions.add(stored)
         return stored
 
     def _parse(self, query: RecordQuery, data: bytes) -> Subscription:

@@ -5,12 +5,13 @@ servers can search for such a link. Two things find it:
 
 - Requests share one search for the Patients of the last moments. Its results only say which Patients to read.
 - A sweep in the background goes over all changes, also those of a slow transaction and of a time when the gateway was
-  down, and has the custodian service store their links.
+  down, and has the custodian service store their links. One of the gateways that share a store runs it.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from math import inf
 from pathlib import Path
 
@@ -20,15 +21,17 @@ import trio
 from cachetools import LRUCache
 
 from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.imported import read_old_file, remove_imported
 from p2pledger.gateway.people.merge_links import link_targets
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import search_range
+from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream
 from p2pledger.http.errors import RequestError
-from p2pledger.node.home.home import read_bounded, replace_file
-from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.errors import P2PLedgerError, StoreError
+from p2pledger.store.store import Store
 
-POSITION = "links.json"
+_TABLE, _ROW = "positions", b"link sweep"
 SWEEP_EVERY_S = 60.0
 _OVERLAP_MS, _SWEEP_OVERLAP_MS = 2_000, 60_000
 """How far a search goes back before the last one. A server dates a change when its transaction begins."""
@@ -37,12 +40,11 @@ _WAIT_S = 2.0
 _REFUSALS = (SEARCH_REFUSED, FORBIDDEN_UPSTREAM, NOT_FOUND)
 _REFUSED_FOR_S = 600.0
 _TARGETS_MAX = 10_000
-_POSITION_BYTES_MAX = 64 * 1024
 _log = structlog.get_logger()
 
 
 class SweepPosition(msgspec.Struct, kw_only=True):
-    """How far the sweeps have got. It is stored in the gateway's folder."""
+    """How far the sweeps have got."""
 
     format: str = "p2pledger/links-position/1"
     since_ms: int
@@ -52,15 +54,14 @@ class SweepPosition(msgspec.Struct, kw_only=True):
 class ChangedLinks:
     """Knows which Patients have lately been written with a merge link, and whom those links name."""
 
-    def __init__(self, upstream: Upstream, folder: Path, fresh_s: float, now_s: Callable[[], float]) -> None:
+    def __init__(self, upstream: Upstream, store: Store, fresh_s: float, now_s: Callable[[], float]) -> None:
         """Let one search serve all requests that arrive within `fresh_s` of its start."""
-        self._upstream, self._path, self._fresh_s, self._now_s = upstream, folder / POSITION, fresh_s, now_s
+        self._upstream, self._store, self._fresh_s, self._now_s = upstream, store, fresh_s, now_s
         self._linking = LRUCache[tuple[str, str], set[str]](_TARGETS_MAX)
         self._lock, self._searched_s, self._refused_until_s = trio.Lock(), -inf, -inf
-        self._since_ms = self._swept_ms = int(now_s() * 1000) - _SWEEP_OVERLAP_MS
-        with suppress(FileNotFoundError, msgspec.DecodeError):  # Older links are left to `gateway enrol`.
-            stored = msgspec.json.decode(read_bounded(self._path, _POSITION_BYTES_MAX), type=SweepPosition)
-            self._since_ms = self._swept_ms = stored.since_ms
+        self._since_ms = self._started_ms = int(now_s() * 1000) - _SWEEP_OVERLAP_MS
+        self._resume_s = -inf
+        """When to try reading the sweeps' position, from which the first search has to begin."""
         self._found, self._lag_ms = 0, int(upstream.traits.index_lag_s * 1000)
 
     async def is_offered(self) -> bool:
@@ -83,6 +84,7 @@ class ChangedLinks:
 
     async def _search_latest(self) -> None:
         """Search, but leave to the sweep what fails, because one search must not close every chart."""
+        await self._resume()
         began_s, began_ms = trio.current_time(), int(self._now_s() * 1000)
         try:
             with trio.fail_after(_WAIT_S):
@@ -92,8 +94,23 @@ class ChangedLinks:
             began_s = trio.current_time() + _WAIT_S  # The requests in the queue must not each wait as long.
         self._searched_s, self._since_ms = began_s, began_ms - _OVERLAP_MS
 
+    async def _resume(self) -> None:
+        """Go back once to where the sweeps have got. While the database is down, try that only once a minute."""
+        if trio.current_time() >= self._resume_s:
+            self._resume_s = trio.current_time() + SWEEP_EVERY_S
+            with trio.move_on_after(_WAIT_S), suppress(StoreError):
+                self._since_ms, self._resume_s = min(self._since_ms, await self._swept_ms()), inf
+
+    async def _swept_ms(self) -> int:
+        """Return where the next sweep begins. Links from before the very first start are left to `gateway enrol`."""
+        data = await trio.to_thread.run_sync(self._store.get, _TABLE, _ROW, abandon_on_cancel=True)
+        return self._started_ms if data is None else msgspec.json.decode(data, type=SweepPosition).since_ms
+
     async def sweep_always(self, follow: Callable[[str], Awaitable[object]]) -> None:
         """Call `follow` with the id of each Patient that is written with a merge link, until cancelled."""
+        await run_single(self._store, "link sweep", partial(self._sweep_periodically, follow))
+
+    async def _sweep_periodically(self, follow: Callable[[str], Awaitable[object]]) -> None:
         while True:
             try:
                 await self.sweep(follow)
@@ -106,12 +123,12 @@ class ChangedLinks:
         """Go over the changes since the last sweep. Raises what `follow` does, RequestError or StoreError."""
         linking = set[str]()
         if trio.current_time() >= self._refused_until_s:
-            began_ms = await self._search(self._swept_ms, linking)
+            swept_ms = await self._swept_ms()
+            began_ms = await self._search(swept_ms, linking)
             for patient in sorted(linking):
                 await follow(patient)
-            self._swept_ms = max(self._swept_ms, began_ms - _SWEEP_OVERLAP_MS)
-            data = msgspec.json.encode(SweepPosition(since_ms=self._swept_ms))
-            await trio.to_thread.run_sync(replace_file, self._path, data)
+            position = SweepPosition(since_ms=max(swept_ms, began_ms - _SWEEP_OVERLAP_MS))
+            await trio.to_thread.run_sync(self._store.put, _TABLE, {_ROW: msgspec.json.encode(position)})
 
     async def _search(self, since_ms: int, linking: set[str]) -> int:
         """Note the links of the Patients that have changed, and add their ids. Return up to when that is done.
@@ -151,6 +168,17 @@ class ChangedLinks:
                 self._found += patient not in known
                 known.add(patient)
                 yield patient
+
+
+def import_sweep_position(folder: Path, store: Store) -> None:
+    """Move `links.json` into the store. The earliest of all gateways' positions counts, so that no link is missed."""
+    path = folder / "links.json"
+    if (old := read_old_file(path, SweepPosition)) is not None:
+        with store.transaction() as rows:
+            data = rows.get(_TABLE, _ROW)
+            if data is None or old.since_ms < msgspec.json.decode(data, type=SweepPosition).since_ms:
+                rows.put(_TABLE, {_ROW: msgspec.json.encode(old)})
+    remove_imported(path)
 
 
 def _instant_ms(text: object) -> int | None:

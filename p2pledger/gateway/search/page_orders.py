@@ -1,17 +1,21 @@
 """Remember the order of a search's results, so that later pages neither lose nor repeat a record.
 
 Every page runs the search and the consent decision again, and then picks the records that were on that page when the
-search began. Only names are kept. A gateway that has forgotten the order, or never knew it, can still continue as long
-as the results have the same fingerprint.
+search began. Only names are kept. A gateway that cannot find the order, as while its database is down, can still
+continue as long as the results have the same fingerprint.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from hashlib import sha256
 
-from cachetools import LRUCache
+from p2pledger.gateway.hints import Hints, HintTable
+from p2pledger.http.errors import RequestError
 
-_NAMES_MAX = 200_000
-"""About 20 MB in all. The searches that were used least recently are forgotten first."""
+PAGE_LINK_S = 900
+"""How long after the first page the links to the others work."""
+_ORDERS = HintTable("page orders", PAGE_LINK_S, texts_max=200_000, is_constant=True)
 
 
 def fingerprint(order: Sequence[str], total: int) -> bytes:
@@ -19,17 +23,19 @@ def fingerprint(order: Sequence[str], total: int) -> bytes:
     return sha256(repr(order or total).encode()).digest()[:16]
 
 
+@dataclass(frozen=True, slots=True)
 class PageOrders:
     """The result orders of the searches that are being paged through, by fingerprint."""
 
-    def __init__(self) -> None:
-        self._orders = LRUCache[bytes, Sequence[str]](_NAMES_MAX, len)
+    hints: Hints = field(default_factory=Hints)
 
-    def get(self, key: bytes) -> Sequence[str] | None:
+    async def get(self, key: bytes) -> Sequence[str] | None:
         """Return a remembered order, or None."""
-        return self._orders.get(key)
+        with suppress(RequestError):
+            return (await self.hints.find(_ORDERS, [(key.hex(),)])).get((key.hex(),))
+        return None
 
     def keep(self, key: bytes, order: Sequence[str]) -> None:
         """Remember an order, unless it is empty or too long."""
-        if 0 < len(order) <= self._orders.maxsize:
-            self._orders[key] = order
+        if order:
+            self.hints.note(_ORDERS, {(key.hex(),): tuple(order)})

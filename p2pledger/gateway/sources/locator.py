@@ -3,13 +3,30 @@
 A location only tells a source what to fetch. Whether the record may be shown is decided afresh on every read.
 """
 
-from dataclasses import dataclass
-
-from cachetools import LRUCache
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.hints import Hint, Hints, HintTable
 
-_LOCATIONS_MAX = 200_000
+_LIFETIME_S = 12 * 3600
+_RECENT_CHARTS_MAX = 16
+_PERIOD_MS = 10_000
+"""Visits to a chart within one period count as one, so that a burst of requests writes one hint."""
+
+
+def _latest_visits(new: Hint, old: Hint) -> Hint:
+    """Return the last visit to each of the most recent charts. A visit is a period, a space and a patient's id."""
+    if {*new} <= {*old}:
+        return old
+    latest = dict[str, str]()
+    for visit in sorted((*new, *old), key=lambda one: -int(one.partition(" ")[0])):
+        latest.setdefault(visit.partition(" ")[2], visit)
+    return tuple(latest.values())[:_RECENT_CHARTS_MAX]
+
+
+_LOCATIONS = HintTable("locations", _LIFETIME_S, texts_max=600_000)
+_RECENT_CHARTS = HintTable("recent charts", _LIFETIME_S, texts_max=100_000, combine=_latest_visits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,16 +38,37 @@ class Location:
     """The `Type/id` of the patient's record that referred to it, for a file or a directory record."""
 
 
+@dataclass(frozen=True, slots=True)
 class Locator:
-    """Caches the locations of the records in each reader's results, by reader and `Type/id`."""
+    """Keeps the locations of the records in each reader's results, by reader and `Type/id`.
 
-    def __init__(self) -> None:
-        self._locations = LRUCache[tuple[str, str], Location](_LOCATIONS_MAX)
+    A lookup raises NO_STORE if only the database could tell, and it is down.
+    """
 
-    def note(self, query: RecordQuery, name: str, location: Location) -> None:
-        """Remember a record's location for the caller."""
-        self._locations[query.caller.subject, name] = location
+    hints: Hints = field(default_factory=Hints)
+    source: str = ""
+    """The name of the source, since two sources can use the same id."""
 
-    def find(self, query: RecordQuery, name: str) -> Location | None:
+    def note(self, query: RecordQuery, locations: Mapping[str, Location]) -> None:
+        """Remember the locations of records for the caller."""
+        reader = self.source, query.caller.subject
+        self.hints.note(_LOCATIONS, {(*reader, name): (one.patient, one.referrer) for name, one in locations.items()})
+
+    async def find(self, query: RecordQuery, name: str) -> Location | None:
         """Return where the caller has seen a record, if that is still known."""
-        return self._locations.get((query.caller.subject, name))
+        return (await self.find_all(query, [name])).get(name)
+
+    async def find_all(self, query: RecordQuery, names: Collection[str]) -> dict[str, Location]:
+        """Return the known locations of these records."""
+        found = await self.hints.find(_LOCATIONS, [(self.source, query.caller.subject, name) for name in names])
+        return {key[-1]: Location(*hint) for key, hint in found.items()}
+
+    def note_chart(self, query: RecordQuery, purpose: str, patient: str) -> None:
+        """Remember that the caller has opened a chart."""
+        visit = f"{query.now_ms // _PERIOD_MS} {patient}"
+        self.hints.note(_RECENT_CHARTS, {(self.source, query.caller.subject, purpose): (visit,)})
+
+    async def recent_charts(self, query: RecordQuery, purpose: str) -> list[str]:
+        """Return the patients whose charts the caller has last opened for this purpose, the latest first."""
+        found = await self.hints.find(_RECENT_CHARTS, [(self.source, query.caller.subject, purpose)])
+        return [visit.partition(" ")[2] for visits in found.values() for visit in visits]

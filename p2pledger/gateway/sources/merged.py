@@ -39,14 +39,14 @@ class MergedReader:
     own: ChartSource
     others: Sequence[ChartSource]
     timing: DecisionTiming = field(default_factory=DecisionTiming)
-    _locator: Locator = field(default_factory=Locator)
+    locator: Locator = field(default_factory=Locator)
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record. Another source's record must have been in the reader's results, or referred to there."""
         source = self._source_of(path[1])
         if source is None:
             return await self.own.records.read(query, *path)
-        if path[0] == "Binary" and self._locator.find(query, "/".join(path)) is not None:
+        if path[0] == "Binary" and await self.locator.find(query, "/".join(path)) is not None:
             return await source.file(query, path[1])
         page = gate.select_granted(query, await self._read_other(query, source, path[0], [path[1]]))
         versions = {one for item in page.items for one in values_at(item.resource, ["meta", "versionId"])}
@@ -153,10 +153,9 @@ class MergedReader:
     def _remember(self, search: ChartSearch, records: Sequence[GrantedRecord]) -> None:
         """Note where other sources' records are, and the records that they refer to."""
         foreign = [one for one in records if not self.is_own(one.item)]
-        for name in {name for one in foreign for name in (name_of(one.item), *_referred_to(one.item))}:
-            self._locator.note(search.query, name, Location(search.patient))
-        for name, referrer in {name_of(item): one for one in foreign for item in one.referenced}.items():
-            self._locator.note(search.query, name, Location(search.patient, name_of(referrer.item)))
+        names = (name for one in foreign for name in (name_of(one.item), *_referred_to(one.item)))
+        attached = {name_of(x): Location(search.patient, name_of(one.item)) for one in foreign for x in one.referenced}
+        self.locator.note(search.query, dict.fromkeys(names, Location(search.patient)) | attached)
 
     async def _other_directories(
         self, query: RecordQuery, resource_type: str, parameters: Parameters
@@ -179,9 +178,8 @@ class MergedReader:
         """
         wanted, is_attached = {f"{resource_type}/{one}" for one in ids}, resource_type in CORE_DIRECTORY and source.base
         searches = defaultdict[tuple[str, str], set[str]](set)
-        for name in wanted:
-            location = self._locator.find(query, name)
-            if location is not None and (location.referrer or not is_attached):
+        for name, location in (await self.locator.find_all(query, wanted)).items():
+            if location.referrer or not is_attached:
                 kind, _, identifier = (location.referrer or name).partition("/")
                 searches[location.patient, kind].add(identifier)
         found = dict[str, GrantedRecord]()

@@ -98,7 +98,7 @@ class ChartSource:
         if self.aliases is not None:
             # The merged chart has one Patient, which is ours.
             types = [one for one in types if one != "Patient"] or types
-            translated = self.aliases.filters(types[0], parameters, search.patient)
+            translated = await self.aliases.filters(types[0], parameters, search.patient)
             if translated is None:
                 return SourceAnswer(self)
             parameters = translated
@@ -121,7 +121,7 @@ class ChartSource:
     async def file(self, query: RecordQuery, alias: str) -> Page:
         """Return one of another source's files, by our id for it. Raises RequestError."""
         assert self.aliases is not None
-        page = await self.records.read(query, "Binary", self.aliases.original(alias) or "")
+        page = await self.records.read(query, "Binary", await self.aliases.original(alias) or "")
         records = (replace(one, item=self.aliases.record(one.item, one.patient or "")) for one in page.records)
         return replace(page, records=tuple(records))
 

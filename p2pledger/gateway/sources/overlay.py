@@ -4,7 +4,8 @@
 `matches` does the same for many patients at once, and `lists` has the searches that name no patient.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NoReturn, TypeVar
@@ -47,6 +48,7 @@ from p2pledger.http.errors import RequestError
 
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
+_NOT_LOCATED = "Records may be missing, because the gateway's database is unavailable. Try again shortly."
 V = TypeVar("V", Match, GrantedRecord)
 
 
@@ -77,6 +79,34 @@ class OverlayReader:
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a resource or one version of it. Raise NOT_FOUND whether it is hidden or does not exist."""
+        async with self._unless_unlocated(query, path):
+            return await self._read_path(query, path)
+
+    async def history(self, query: RecordQuery, *path: str) -> Page:
+        """Return the versions that the reader may see. Raise as `read` does."""
+        async with self._unless_unlocated(query, path):
+            return await self._history(query, path)
+
+    @asynccontextmanager
+    async def _unless_unlocated(self, query: RecordQuery, path: Sequence[str]) -> AsyncIterator[None]:
+        """Raise NO_STORE instead of NOT_FOUND if the database might know where the reader has met the record.
+
+        This must not depend on whether the record exists.
+        """
+        try:
+            yield
+        except RequestError as failure:
+            if failure.fault is NOT_FOUND and path[0] in _LOCATED:
+                await self.locator.find(query, "/".join(path[:2]))
+            raise
+
+    async def _location(self, query: RecordQuery, item: ExtractedResource) -> Location | None:
+        """Return where the reader has met a record, if that can be told. Most records are found without it."""
+        with suppress(RequestError):
+            return await self.locator.find(query, name_of(item))
+        return None
+
+    async def _read_path(self, query: RecordQuery, path: Sequence[str]) -> Page:
         kind = path[0]
         if kind in DIRECTORY:
             await self._require_staff_or_patient(query)
@@ -98,8 +128,7 @@ class OverlayReader:
             raise RequestError(WRONG_PATIENT)
         return await self._read(query, requester, [item], is_current=len(path) == 2)
 
-    async def history(self, query: RecordQuery, *path: str) -> Page:
-        """Return the versions that the reader may see. Raise as `read` does."""
+    async def _history(self, query: RecordQuery, path: Sequence[str]) -> Page:
         if path[0] in DIRECTORY:
             await self._require_staff_or_patient(query)
             found = await self.directory.history(*path)
@@ -173,7 +202,7 @@ class OverlayReader:
     async def _file(self, query: RecordQuery, requester: Requester | None, file: BinaryFile) -> Page:
         """Return a Binary if the consents allow every record that points to it, and log an access to those."""
         binary = file.item
-        location = self.locator.find(query, name_of(binary))
+        location = await self._location(query, binary)
         likely = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         search = FileSearch(self.upstream, binary, self.authoriser.labeller.listed_max)
         found = await search.records(likely, query.caller.patient, partial(self.authoriser.merged, query, requester))
@@ -368,14 +397,16 @@ class OverlayReader:
         """Search the directory. Only a search by `_id` alone finds labelled records, as a read does."""
         await self._require_staff_or_patient(query)
         found = await self.directory.search(resource_type, parameters)
-        records = (
-            await self._grant_directory_records(query, found)
-            if [name for name, _ in parameters] == ["_id"]
-            else found.public
-        )
+        is_by_id = [name for name, _ in parameters] == ["_id"]
+        records = await self._grant_directory_records(query, found) if is_by_id else found.public
         shown = {one.key for one in records}
         hidden = (one for one in found.labelled if name_of(one) not in shown)
-        warnings = (*found.warnings, *self.directory.unknown_labels(hidden))
+        warnings = [*found.warnings, *self.directory.unknown_labels(hidden)]
+        named = {f"{resource_type}/{one}" for one in parameters[0][1].split(",")} if is_by_id else set()
+        try:
+            await self.locator.find_all(query, named - {name_of(one.item) for one in records})
+        except RequestError:
+            warnings.append(_NOT_LOCATED)
         return gate.select_granted(query, records, part).with_warnings(warnings)
 
     async def referenced(
@@ -413,7 +444,7 @@ class OverlayReader:
         If that chart is not known, the records must all be one patient's, or the read would be logged for the wrong
         patient.
         """
-        location, target = self.locator.find(query, name_of(item)), (item.resource_type, item.resource.get("id"))
+        location, target = await self._location(query, item), (item.resource_type, item.resource.get("id"))
         found = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         found += await self.directory.prescriptions(item)
         found = [one for one in found if target in referred_to(one, self.upstream.base)]
@@ -474,8 +505,7 @@ class OverlayReader:
     def _remember_targets(self, query: RecordQuery, page: Page) -> Page:
         """Remember the files and directory records that a page refers to, so that the reader can then read them."""
         targets = {name: one for one in page.records for name in one.item.derived(_located_targets)}
-        for name, one in targets.items():
-            self.locator.note(query, name, Location(one.patient or "", name_of(one.item)))
+        self.locator.note(query, {x: Location(one.patient or "", name_of(one.item)) for x, one in targets.items()})
         return page
 
 

@@ -111,7 +111,7 @@ class RemoteGatewayReader:
     upstream: Upstream | None = None
     """Our own server, which knows our patients' identifiers."""
     file_space: FileSpace = field(default_factory=FileSpace)
-    _locator: Locator = field(default_factory=Locator)
+    locator: Locator = field(default_factory=Locator)
     _denied: TTLCache[tuple[bytes, str, bytes], bool] = field(init=False)
     """The denials that were logged, by reader, purpose and pid."""
 
@@ -121,7 +121,7 @@ class RemoteGatewayReader:
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
         resource_type, identifier = path
-        known = self._locator.find(query, "/".join(path)) or self._locator.find(query, f"/{identifier}")
+        known = None if resource_type == "Patient" else await self._location(query, resource_type, identifier)
         patient = identifier if resource_type == "Patient" else known and known.patient
         if not patient:
             await self.timing.wait()
@@ -133,6 +133,14 @@ class RemoteGatewayReader:
         if len(page.records) != 1:
             raise RequestError(NOT_FOUND)
         return page
+
+    async def _location(self, query: RecordQuery, resource_type: str, identifier: str) -> Location | None:
+        """Return where the caller has met a record, perhaps in a reference without a type. Raises NO_STORE."""
+        try:
+            found = await self.locator.find(query, f"{resource_type}/{identifier}")
+        except RequestError:
+            return await self.locator.find(query, f"/{identifier}")
+        return found or await self.locator.find(query, f"/{identifier}")
 
     async def _file(self, query: RecordQuery, location: Location, identifier: str) -> Page:
         """Return a file. The other gateway applies the consents, and we apply the reader's scopes and limits."""
@@ -223,9 +231,12 @@ class RemoteGatewayReader:
             shown = await self._search(_Search(query, patient, exchange, request, part, pid is not None))
         if shown is None:
             raise refusal(query, member)
-        for item in shown.items:
-            for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):
-                self._locator.note(query, f"{kind or ''}/{name}", Location(patient, name_of(item)))
+        locations = {
+            f"{kind or ''}/{name}": Location(patient, name_of(item))
+            for item in shown.items
+            for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item))
+        }
+        self.locator.note(query, locations)
         return shown
 
     def _parameters_to_send(self, patient: str, parameters: Parameters, part: Slice) -> tuple[tuple[str, str], ...]:

@@ -3,8 +3,8 @@
 import json
 import math
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
@@ -13,6 +13,7 @@ import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.compartments import RELATED_CLASSES
+from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure import gate
@@ -31,7 +32,7 @@ from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.ranking import Rank, clinical_rank, date_text
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
-from p2pledger.gateway.sources.locator import Locator
+from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
@@ -105,7 +106,7 @@ class VaultReader:
     _sketches: CodeSketches = field(default_factory=CodeSketches)
     _links: VaultLinks = field(default_factory=VaultLinks)
     locator: Locator = field(default_factory=Locator)
-    """Remembers newly written records, so that their writer can read them by id without searching first."""
+    """Knows the records that a reader has written or been shown, and her latest charts, at whichever gateway."""
     file_space: FileSpace = field(default_factory=FileSpace)
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
@@ -140,44 +141,78 @@ class VaultReader:
     async def _versions(self, query: RecordQuery, resource_type: str, identifier: str, which: str = "") -> Page:
         """Return the latest version of a record, the version `which`, or all versions for `*`."""
         requester = await self._requester(query)
-        for patient in self._patients_with(query, requester, resource_type, identifier):
-            for one in (await self._readable(query, requester, patient))[0]:
-                if (one.record.resource_type, one.record.resource_id) != (resource_type, identifier):
-                    continue
-                wanted: Sequence[Readable] = [one]
-                if which and which != version_id(one.record.ref):
-                    versions = await self.sessions.versions(requester, one)
-                    wanted = [each for each in versions if which in ("*", version_id(each.record.ref))]
-                opened = await self._open(query, requester, patient, {_version_key(each): each for each in wanted})
-                if (page := gate.select_granted(query, opened)).records:
-                    return page
+        async with aclosing(self._patients_with(query, requester, [resource_type], identifier)) as patients:
+            async for patient in patients:
+                for one in (await self._readable(query, requester, patient))[0]:
+                    if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
+                        page = await self._open_versions(query, requester, patient, one, which)
+                        if page.records:
+                            return self._remember(query, page)
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
+
+    async def _open_versions(
+        self, query: RecordQuery, requester: Requester, patient: str, latest: Readable, which: str
+    ) -> Page:
+        wanted: Sequence[Readable] = [latest]
+        if which and which != version_id(latest.record.ref):
+            versions = await self.sessions.versions(requester, latest)
+            wanted = [one for one in versions if which in ("*", version_id(one.record.ref))]
+        opened = await self._open(query, requester, patient, {_version_key(one): one for one in wanted})
+        return gate.select_granted(query, opened)
 
     async def _file(self, query: RecordQuery, identifier: str) -> Page:
         requester = await self._requester(query)
         kinds = ("Binary", "DocumentReference")  # A file that was stored by itself is listed as its document.
-        for patient in dict.fromkeys(
-            x for kind in kinds for x in self._patients_with(query, requester, kind, identifier)
-        ):
-            readable, open_records = (await self._readable(query, requester, patient))[0], self.sessions.open
-            is_within_limits = partial(gate.is_within_limits, query)
-            files = VaultFiles(readable, partial(open_records, requester), is_within_limits, self.file_space)
-            if (found := await files.find(identifier)) is not None:
-                granted = self._grant(requester, found[0]).for_file(found[1], patient)
-                if (page := gate.select_granted(query, [granted])).records:
-                    return page
+        open_records, is_within_limits = partial(self.sessions.open, requester), partial(gate.is_within_limits, query)
+        async with aclosing(self._patients_with(query, requester, kinds, identifier)) as patients:
+            async for patient in patients:
+                readable = (await self._readable(query, requester, patient))[0]
+                files = VaultFiles(readable, open_records, is_within_limits, self.file_space)
+                if (found := await files.find(identifier)) is not None:
+                    granted = self._grant(requester, found[0]).for_file(found[1], patient)
+                    if (page := gate.select_granted(query, [granted])).records:
+                        return page
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
-    def _patients_with(self, query: RecordQuery, requester: Requester, resource_type: str, name: str) -> Sequence[str]:
-        """Return the patients in whose charts to look for a record, since its id does not say whose it is."""
-        if query.caller.patient is not None or resource_type == "Patient":
-            return [query.caller.patient or name]
-        location = self.locator.find(query, f"{resource_type}/{name}")
-        if location is not None:
-            return [location.patient]
-        return self.sessions.patients_with(requester, resource_type, name, query.now_ms)
+    async def _patients_with(
+        self, query: RecordQuery, requester: Requester, kinds: Sequence[str], identifier: str
+    ) -> AsyncGenerator[str, None]:
+        """Yield the patients in whose charts to look for a record of one of these types, which its id does not tell.
+
+        A guess must not write to a patient's log, so a chart that is not open here is yielded only if its custodian
+        lists the record. Raises NO_STORE at the end if the database might have known more.
+        """
+        if query.caller.patient is not None or "Patient" in kinds:
+            yield query.caller.patient or identifier
+            return
+        if listing := [x for kind in kinds for x in self.sessions.patients_with(requester, kind, identifier)]:
+            for patient in dict.fromkeys(listing):
+                yield patient
+            return
+
+        async def listed(custodian: CustodianClient, pid: bytes) -> list[bool]:
+            records = await self.sessions.listed(requester, custodian, pid)
+            return [one.resource_type in kinds and one.resource_id == identifier for one in records]
+
+        opened, met, recent, outage = self.sessions.open_patients(requester, query.now_ms), None, [], None
+        try:
+            met = await self.locator.find(query, f"{kinds[0]}/{identifier}")
+            recent = await self.locator.recent_charts(query, requester.purpose)
+        except RequestError as failure:
+            outage = failure
+        for patient in dict.fromkeys([*([met.patient] if met else []), *opened, *recent]):
+            if patient in opened or any((await self._ask_vaults(query, requester, patient, listed))[0]):
+                yield patient
+        if outage is not None:
+            raise outage
+
+    def _remember(self, query: RecordQuery, page: Page) -> Page:
+        """Note whose records a page shows and refers to, so that the reader can read them by id at any gateway."""
+        if query.caller.patient is None:
+            self.locator.note(query, {x: Location(one.patient or "") for one in page.records for x in _names(one.item)})
+        return page
 
     async def referenced(
         self,
@@ -248,7 +283,7 @@ class VaultReader:
 
             listed = [Unopened(name, one.record.month) for name, one in by_key.items()]
             page = await gate.select(query, listed, part, open_page)
-        return replace(page.with_warnings(warnings), is_merged=len(self.vaults) > 1)
+        return replace(self._remember(query, page).with_warnings(warnings), is_merged=len(self.vaults) > 1)
 
     async def _list_or_refuse(
         self, query: RecordQuery, requester: Requester, patient: str, resource_types: Sequence[str]
@@ -288,6 +323,7 @@ class VaultReader:
             if (await listing_of(requester, vault.custodian, pid, b"")).parts:
                 records = await self.sessions.records(requester, vault.custodian, (name, pid), query.now_ms)
                 found += (replace(one, duplicate=name) for one in records)
+                self.locator.note_chart(query, requester.purpose, name)
         return found
 
     async def pages_with_proofs(
@@ -324,19 +360,35 @@ class VaultReader:
     async def _readable(
         self, query: RecordQuery, requester: Requester, patient: str
     ) -> tuple[list[Readable], dict[str, str]]:
-        """Return what the reader may read at all custodians, and why each of those that gave no list did not.
+        """Return what the reader may read at all custodians, and why each of those that gave no list did not."""
+        readable, missing = await self._ask_vaults(
+            query,
+            requester,
+            patient,
+            lambda custodian, pid: self.sessions.records(requester, custodian, (patient, pid), query.now_ms),
+        )
+        if readable and query.caller.patient is None:
+            self.locator.note_chart(query, requester.purpose, patient)
+        return readable, missing
+
+    async def _ask_vaults(
+        self,
+        query: RecordQuery,
+        requester: Requester,
+        patient: str,
+        ask: Callable[[CustodianClient, bytes], Awaitable[Sequence[T]]],
+    ) -> tuple[list[T], dict[str, str]]:
+        """Join the lists that `ask` gets for the patient's pid at each custodian, and say why any gave none.
 
         Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
         """
-        found, missing = dict[str, tuple[Readable, ...]](), dict[str, str]()
+        found, missing = dict[str, Sequence[T]](), dict[str, str]()
 
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
                 with trio.fail_after(vault.timeout_s):
                     if pid is not None:
-                        found[vault.name] = await self.sessions.records(
-                            requester, vault.custodian, (patient, pid), query.now_ms
-                        )
+                        found[vault.name] = await ask(vault.custodian, pid)
                     elif requester.colleague is not None:
                         with suppress(Rejected):
                             await listing_of(requester, vault.custodian, _NO_PID, b"")
@@ -357,12 +409,12 @@ class VaultReader:
             self.timing.record(trio.current_time() - began)
         else:
             await self.timing.wait()
-        readable = [one for vault in self.vaults for one in found.get(vault.name, ())]
-        if missing and not readable:
+        listed = [one for vault in self.vaults for one in found.get(vault.name, ())]
+        if missing and not listed:
             silent = sorted(name for name, why in missing.items() if why == _SILENT)
             text = f"These custodians did not answer: {', '.join(silent)}."
             raise RequestError(replace(NO_LEDGER, text=text) if silent else CANNOT_COSIGN)
-        return readable, missing
+        return listed, missing
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
         """Return the patient's chart at each custodian that knows them, with their pid there."""
@@ -429,6 +481,12 @@ def _item(one: Readable, patient: str, opened: OpenedRecord) -> ExtractedResourc
         return document_for(one, patient, opened) if one.record.resource_type == "DocumentReference" else None
     text = with_meta(opened.data, versionId=version_id(opened.ref)).decode()
     return next((one for one in read([text]) if isinstance(one, ExtractedResource)), None)
+
+
+def _names(item: ExtractedResource) -> list[str]:
+    """Return the `Type/id` of a record and of those that it refers to, except patients."""
+    targets = (*item.derived(RecordLinks.of).references, (item.resource_type, item.resource.get("id")))
+    return [f"{kind}/{name}" for kind, name in targets if kind not in (None, "Patient")]
 
 
 def _matches_id(one: Readable, parameters: Parameters) -> bool:

@@ -197,26 +197,28 @@ class VaultSessions:
         found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
-    def patients_with(self, requester: Requester, resource_type: str, identifier: str, now_ms: int) -> list[str]:
-        """Return the patients in whose charts a reader may find a record. This only says where to look.
-
-        These are the charts that listed the record. If none did, it may be new, so the charts that the reader has
-        open are returned. A guess must not ask the chain to open another.
-        """
-        mine = [
-            (session.until_ms, session)
-            for (account, purpose, *_), session in self._items()
-            if (account, purpose) == (requester.keys.account, requester.purpose)
-        ]
-        sessions = [session for _, session in sorted(mine, key=lambda pair: -pair[0])]
+    def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
+        """Return the patients whose charts have listed a record for this reader. This only says where to look."""
         name = (resource_type, identifier)
-        listing = [
-            session
-            for session in sessions
+        return [
+            session.patient
+            for session in self._of_reader(requester)
             if any((one.record.resource_type, one.record.resource_id) == name for one in session.records)
         ]
-        found = listing or [session for session in sessions if now_ms < session.until_ms][:_RECENT_CHARTS]
-        return [*dict.fromkeys(session.patient for session in found)]
+
+    def open_patients(self, requester: Requester, now_ms: int) -> list[str]:
+        """Return the patients whose charts the reader has last opened here, and can read without a new access."""
+        return [session.patient for session in self._of_reader(requester) if now_ms < session.until_ms][:_RECENT_CHARTS]
+
+    def _of_reader(self, requester: Requester) -> list[_Session]:
+        mine = (one for key, one in self._items() if key[:2] == (requester.keys.account, requester.purpose))
+        return sorted(mine, key=lambda session: -session.until_ms)
+
+    @staticmethod
+    async def listed(requester: Requester, custodian: CustodianClient, pid: bytes) -> list[AllowedRecord]:
+        """Return what `records` would, but without asking the chain, so that nothing is logged or can be opened."""
+        parts = (served_part(requester, one) for one in (await listing_of(requester, custodian, pid, b"")).parts or ())
+        return [_with_id(record) for part in parts if part is not None for record in part.records]
 
     def _items(self) -> list[tuple[_Key, _Session]]:
         """Return all sessions, without counting them as used."""

@@ -4,6 +4,7 @@ The upstream server would also match hidden records and so reveal them, which is
 condition matches exactly what the same search would show the writer, and that search is logged like any other.
 """
 
+import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -11,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from typing import TypeAlias, TypeVar
 from urllib.parse import parse_qsl, urlencode
 from uuid import uuid4
-from weakref import WeakValueDictionary
 
 import msgspec
 import trio
@@ -43,6 +43,7 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
 )
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.store.locks import Locks
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -51,6 +52,8 @@ _Condition: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
 CONDITIONS_MAX = 256
 """The most searches for one request."""
 _AT_ONCE = 16
+_FEW_LOCKS, _MANY_LOCKS_AT_ONCE = 16, 2
+"""Each lock takes a file descriptor or a thread, so only two requests at a time may hold more than a few."""
 _CONDITIONAL_REFERENCE = re.compile(r"([A-Z][A-Za-z]+)\?(.*)", re.DOTALL)
 _COMMON_FILTERS = ("_id", "_lastUpdated", "_profile", "_security", "_source", "_tag")
 _EMPTY = Fault(400, "invalid", "A condition needs at least one search parameter, and a value for each.")
@@ -88,17 +91,28 @@ async def for_each(arguments: Sequence[A], call: Callable[[A], Awaitable[T]]) ->
 
 
 class ConditionLocks:
-    """Has a lock for each condition, so that a retry that overlaps the first attempt creates no second record."""
+    """Has a lock for each condition, so that a retry that overlaps the first attempt creates no second record.
 
-    def __init__(self) -> None:
-        self._locks: WeakValueDictionary[_Condition, trio.Lock] = WeakValueDictionary()
+    The locks hold for all gateways that share a store.
+    """
+
+    def __init__(self, locks: Locks) -> None:
+        self._locks, self._large_requests = locks, trio.Semaphore(_MANY_LOCKS_AT_ONCE)
 
     @asynccontextmanager
     async def holding(self, requests: Sequence[WriteRequest], bases: Sequence[str]) -> AsyncIterator[None]:
-        """Hold the locks of these requests. They are taken in one order, so that no two requests block each other."""
+        """Hold the locks of these requests. Raises RequestError, StoreError or LockBusy.
+
+        They are taken in one order, so that no two requests block each other.
+        """
+        conditions = sorted({_condition_of(one, bases) for one in requests if one.condition is not None})
+        if len(conditions) > CONDITIONS_MAX:
+            raise RequestError(_TOO_MANY)
         async with AsyncExitStack() as stack:
-            for condition in sorted({_condition_of(one, bases) for one in requests if one.condition is not None}):
-                await stack.enter_async_context(self._locks.setdefault(condition, trio.Lock()))
+            if len(conditions) > _FEW_LOCKS:
+                await stack.enter_async_context(self._large_requests)
+            for condition in conditions:
+                await stack.enter_async_context(self._locks.hold("conditions", json.dumps(condition).encode()))
             yield
 
 

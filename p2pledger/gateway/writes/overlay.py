@@ -8,7 +8,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 import msgspec
@@ -117,7 +117,7 @@ class OverlayWriter:
     base: str
     """The gateway's public base URL."""
     settings: OverlaySection
-    _locks: ConditionLocks = field(default_factory=ConditionLocks)
+    locks: ConditionLocks
 
     @property
     def interface(self) -> Interface:
@@ -141,7 +141,7 @@ class OverlayWriter:
     async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update, patch or delete one record, and record that in its patient's log."""
         request = replace(request, data=self._with_upstream_urls(request.data))
-        async with self._locks.holding([request], self.upstream.bases):
+        async with self.locks.holding([request], self.upstream.bases):
             plan = await self._plan(query, [request])
             if not plan.writes:
                 return Stored(plan.requests[0].identifier, plan.requests[0].match, is_new=False)
@@ -162,7 +162,7 @@ class OverlayWriter:
             raise RequestError(NO_METHOD)
         interface, sent = self.interface, SentBundle.parse(self._with_upstream_urls(data))
         requests = [write_request(one, interface, self.upstream.base) for one in sent.entry]
-        async with self._locks.holding(requests, self.upstream.bases):
+        async with self.locks.holding(requests, self.upstream.bases):
             plan = await self._plan(query, requests)
             stored = dict(zip(plan.writes, await self._send_all(query, plan, files), strict=True))
         results = [

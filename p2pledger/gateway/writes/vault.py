@@ -280,8 +280,7 @@ class VaultWriter:
                 taken = await self.directory.custodian.take_in(upload.bundle() if files else bundle, patients)
             except Rejected as error:
                 raise _client_error(error) from error
-        for name, owner in zip(names, owners, strict=True):
-            self.records.locator.note(query, "/".join(name), Location(owner))
+        self.records.locator.note(query, {"/".join(x): Location(y) for x, y in zip(names, owners, strict=True)})
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
 

@@ -58,7 +58,7 @@ async def fronts(nursery: trio.Nursery) -> list[httpx2.AsyncClient]:
     for number, (entrance, _) in enumerate(entrances):
         forwarding = Forwarding(entrance, [outer.dup() for _, outer in entrances])
         gate = Middleware(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).wrap)
-        paths = "/Patient/{id}", "/$export/{id}", "/Subscription/{id}"
+        paths = "/Patient/{id}", "/$export/{id}"
         app = Starlette(routes=[Route(at, gate.wrap(partial(echo, number), at), methods=["POST"]) for at in paths])
         nursery.start_soon(forwarding.serve, MemoryBudget(2**24))
         found.append(
@@ -67,7 +67,7 @@ async def fronts(nursery: trio.Nursery) -> list[httpx2.AsyncClient]:
     return found
 
 
-async def test_a_caller_has_one_worker_and_the_first_has_what_is_shared(fronts: list[httpx2.AsyncClient]) -> None:
+async def test_a_caller_has_one_worker_for_all_requests(fronts: list[httpx2.AsyncClient]) -> None:
     cases = [
         ("Patient", CALLERS[0], 0),
         ("Patient", CALLERS[1], 1),
@@ -75,7 +75,7 @@ async def test_a_caller_has_one_worker_and_the_first_has_what_is_shared(fronts: 
         ("Patient", {"Portal": "1"}, 1),
     ]
     for http in fronts:
-        for kind, headers, worker in [*cases, ("$export", CALLERS[1], 0), ("Subscription", CALLERS[1], 0)]:
+        for kind, headers, worker in [*cases, ("$export", CALLERS[1], 1)]:
             answer = await http.post(f"/{kind}/7?a=b", headers=headers, content=b"x" * 500_000)
             assert (answer.headers["seen"], answer.content) == (f"{worker} 127.0.0.1 7 a=b", b"x" * 500_000)
 

@@ -10,9 +10,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from p2pledger.demo import r4_server
-from p2pledger.gateway.operations import export_files
+from p2pledger.gateway.operations import export_files, export_jobs
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.sources import overlay_export
+from p2pledger.primitives.errors import StoreError
+from p2pledger.store.errors import StoreUnreachable
 from p2pledger.wallet.consents import Scope
 from tests.unit.gateway import place as hospital
 from tests.unit.gateway.place import HospitalServer, Place, observation
@@ -174,12 +177,34 @@ async def test_a_job_that_a_restart_interrupted_runs_again_when_its_owner_polls(
     with monkeypatch.context() as patch:
         patch.setattr(Exports, "_launch", lambda *_: None)  # Only what is on disk is left of the job.
         begun = await place.get("Patient/ann/$export?_type=Observation", **{"Purpose-Of-Use": "HRESCH"})
-    (folder,) = place.folder.glob("exports/*")
-    (folder / "Observation.ndjson").write_bytes(b"half written")
-    place.running.exports.files.sweep(unfinished=True)
+    files, job = place.running.exports.files, begun.headers["content-location"].rpartition("/")[2]
+    files.write(files.begin_run(job)[0], "Observation.ndjson", b"half written")
     assert (await fetch(place, begun.headers["content-location"], "audit")).status_code == 404
     assert await ids_in(place, (await finished(place, begun)).json()["output"]) == ["pulse"]
     assert [line.purpose for line in place.log("ann")] == ["HRESCH"]
+
+
+@pytest.mark.parametrize("failing", ["database", "file store"])
+async def test_a_job_waits_for_its_database_and_fails_whole_without_its_file_store(
+    place: Place, monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
+    consenting(place, "ann", "ben")
+    failures, write = [(StoreUnreachable if failing == "database" else StoreError)("it is down")], ExportStore.write
+
+    def fail_once(*arguments: Any) -> None:
+        if failures:
+            raise failures.pop()
+        write(*arguments)
+
+    monkeypatch.setattr(ExportStore, "write", fail_once)
+    monkeypatch.setattr(export_files, "FILE_LINES", 1)
+    monkeypatch.setattr(export_jobs, "_RETRY_S", 0)
+    place.behind.put(group("ward", "Patient/ann", "Patient/ben"))
+    answer = await finished(place, await place.get("Group/ward/$export?_type=Observation"))
+    if failing == "database":
+        assert (await ids_in(place, answer.json()["output"]), answer.json()["error"]) == (["ann", "ben"], [])
+    else:
+        assert (answer.status_code, "could not be stored" in answer.text) == (500, True)
 
 
 async def test_a_chart_is_exported_in_batches_whatever_the_limit_of_a_search(

@@ -15,7 +15,6 @@ from p2pledger.custodian.service.patient_details import PatientRecord
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway import bulk_enrolment
-from p2pledger.gateway.bulk_enrolment import POSITION
 from p2pledger.gateway.disclosure.journal import sender as journal_sender
 from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
 from p2pledger.health import state_keys
@@ -238,7 +237,9 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     findings = [(row["record"], row["result"]) for row in map(json.loads, done.stdout.splitlines())]
     assert findings == [("Patient/p6", "enrolled"), ("result 9", "not enrolled"), ("Patient/copy", "enrolled")]
     assert "10 records read: 9 newly enrolled, 1 not enrolled, 2 to look into" in done.stderr
-    assert (enrolled_on_chain(hospital), (place.folder / POSITION).exists()) == (9, False)
+    assert (enrolled_on_chain(hospital), place.running.store.count("positions")) == (9, 0)
+    async with place.running.store.locks.hold("bulk enrolment"):
+        assert "is running" in str((await hospital.command("gateway", "enrol", place.folder, expect=78)).exception)
 
 
 async def test_the_desk_is_warned_of_an_objection_until_it_is_withdrawn(hospital: Hospital) -> None:

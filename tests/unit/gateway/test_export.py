@@ -9,11 +9,15 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.gateway.operations.export_files import LIFETIME_S, ExportFolder, ExportLimits, ExportManifest
+from p2pledger.gateway.operations.export_files import LIFETIME_S, MANIFEST_FILE, ExportLimits
 from p2pledger.gateway.operations.export_jobs import owner_of
+from p2pledger.gateway.operations.export_store import ExportStore, RunEnded
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from tests.unit.gateway.place import Place, observation
 
 
@@ -53,7 +57,7 @@ async def test_an_export_has_what_the_reader_may_see_after_the_chain_has_logged_
     assert (await fetch(place, files["Observation"]["url"], "audit")).status_code == 404
     narrow = place.token(scope="user/Patient.rs")
     assert (await place.http.get(files["Observation"]["url"], headers=narrow)).status_code == 404
-    sealed = b"".join(path.read_bytes() for path in place.folder.glob("exports/*/*"))
+    sealed = b"".join(path.read_bytes() for path in stored_files(place.folder))
     assert sealed and b"pulse" not in sealed
 
 
@@ -117,7 +121,12 @@ async def test_an_export_can_be_deleted(place: Place) -> None:
     where, headers = begun.headers["content-location"], place.token()
     assert (await place.http.delete(where, headers=headers)).status_code == 202
     assert (await fetch(place, where)).status_code == 404
-    assert list(place.folder.glob("exports/*")) == []
+    place.running.exports.files.sweep()
+    assert stored_files(place.folder) == []
+
+
+def stored_files(folder: Path) -> list[Path]:
+    return [path for path in folder.glob("exports/**/*") if path.is_file()]
 
 
 class Days:
@@ -129,42 +138,66 @@ class Days:
         return self.now_s
 
 
+def exports_in(folder: Path, clock: Days, **limits: int) -> ExportStore:
+    store = Store(Location(folder / "gateway.db", journal="wal"), StoreKeys.derive(bytes(32), "gateway"), clock)
+    return ExportStore(store, folder, ExportLimits(**limits))
+
+
+@pytest.mark.usefixtures("each_database")
 def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) -> None:
-    """What was half done is deleted when a gateway starts."""
-    clock = Days()
-    files = ExportFolder(tmp_path, clock)
-    done, half = files.begin("ann"), files.begin("ann")
-    for job in (done, half):
-        files.write("ann", job, "Patient.ndjson", b"{}")
-    files.finish("ann", done, ExportManifest("", 0, ()))
-    later = ExportFolder(tmp_path, clock)
-    later.sweep(unfinished=True)
-    assert later.read("ann", done, "Patient.ndjson") == b"{}"
-    with pytest.raises(RequestError):
-        later.read("ann", half, "Patient.ndjson")
-    with pytest.raises(RequestError):
-        later.read("ben", done, "Patient.ndjson")
-    clock.now_s = LIFETIME_S
-    with pytest.raises(RequestError):
-        later.read("ann", done, "Patient.ndjson")
+    """A job that runs again loses what its last run wrote, and that run can add nothing."""
+    files = exports_in(tmp_path, clock := Days())
+    done, half = (files.begin_run(files.begin("ann", b"request"))[0] for _ in range(2))
+    for run in (done, half):
+        files.write(run, "Patient.ndjson", b"{}")
+    files.write(done, MANIFEST_FILE, b"{}")
+    later = exports_in(tmp_path, clock)
+    assert later.begin_run(half.job)[1] == b"request"
+    for too_late in (lambda: files.write(half, MANIFEST_FILE, b"{}"), lambda: later.begin_run(done.job)):
+        with pytest.raises(RunEnded):
+            too_late()
     later.sweep()
-    assert list(tmp_path.iterdir()) == []
+    assert (later.read(done.job, "Patient.ndjson"), len(stored_files(tmp_path))) == (b"{}", 2)
+    with pytest.raises(RequestError, match="404"):
+        later.state("ben", done.job)
+    clock.now_s = LIFETIME_S
+    with pytest.raises(RequestError, match="404"):
+        later.state("ann", done.job)
+    later.sweep()
+    assert stored_files(tmp_path) == []
+    assert [later.store.queue(name).count() for name in ("export objects", "discarded exports")] == [0, 0]
 
 
+def test_a_file_that_arrives_after_its_job_was_deleted_is_deleted_too(tmp_path: Path) -> None:
+    files = exports_in(tmp_path, clock := Days())
+    run, _ = files.begin_run(files.begin("ann", b""))
+    files.write(run, "Patient.ndjson", b"{}")
+    ((path, data),) = ((path, path.read_bytes()) for path in stored_files(tmp_path))
+    files.delete("ann", run.job)
+    files.sweep()
+    path.write_bytes(data)
+    clock.now_s += 600
+    files.sweep()
+    assert stored_files(tmp_path) == []
+
+
+@pytest.mark.usefixtures("each_database")
 def test_exports_are_bounded(tmp_path: Path) -> None:
     """For each person, for everybody, in bytes, and by what the journal needs of the disk."""
-    files = ExportFolder(tmp_path, Days(), ExportLimits(exports=3, per_caller=2, size=1000))
-    job, _ = files.begin("ann"), files.begin("ann")
+    files = exports_in(tmp_path, Days(), exports=3, per_caller=2, size=1000)
+    first, second = (files.begin_run(files.begin("ann", b""))[0] for _ in range(2))
     with pytest.raises(RequestError, match="429"):
-        files.begin("ann")
-    files.begin("ben")
+        files.begin("ann", b"")
+    files.begin("ben", b"")
     with pytest.raises(RequestError, match="429"):
-        files.begin("cem")
-    files.write("ann", job, "first", bytes(900))
+        files.begin("cem", b"")
+    files.write(first, "first", bytes(900))
     with pytest.raises(RequestError, match="507"):
-        files.write("ann", job, "second", bytes(100))
+        files.write(second, "second", bytes(100))
+    files.delete("ann", first.job)
+    files.write(second, "second", bytes(100))
     with pytest.raises(RequestError, match="507"):
-        ExportFolder(tmp_path, Days(), ExportLimits(free_bytes_min=2**62)).write("ann", job, "third", b"")
+        exports_in(tmp_path, Days(), free_bytes_min=2**62).write(second, "third", b"")
 
 
 def test_an_export_has_the_owner_that_release_0_3_0_stored():

@@ -6,13 +6,17 @@ from dataclasses import replace
 import httpx2
 import pytest
 
-from p2pledger.gateway.people.changed_links import POSITION, ChangedLinks
+from p2pledger.gateway.people.changed_links import ChangedLinks, import_sweep_position
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import ServerTraits
 from p2pledger.primitives.errors import Code
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_enrolment import object_with_wallet
+from tests.unit.gateway.twins import outage
 
 RECORDED_POSITION = b'{"format":"p2pledger/links-position/1","since_ms":1767225600000}'
 
@@ -84,18 +88,30 @@ class Changes:
 
         upstream = Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), "http://127.0.0.1/fhir", 100)
         upstream = replace(upstream, traits=ServerTraits(index_lag_s=lag_s))
-        self.links = ChangedLinks(upstream, folder, 1, lambda: 1_800_000_000)
+        self.store = Store(Location(folder / "gateway.db"), StoreKeys.derive(bytes(32), "gateway"))
+        import_sweep_position(folder, self.store)
+        self.links = ChangedLinks(upstream, self.store, 1, lambda: 1_800_000_000)
 
     async def follow(self, patient):
         self.followed.append(patient)
 
 
-async def test_a_sweep_continues_where_the_last_run_stopped_by_the_servers_clock(tmp_path):
-    (tmp_path / POSITION).write_bytes(RECORDED_POSITION)
+async def test_a_sweep_continues_where_the_last_run_stopped_by_the_servers_clock(each_database, tmp_path):
+    (tmp_path / "links.json").write_bytes(RECORDED_POSITION)
     for since in ("ge2026-01-01T00:00:00Z", "ge2026-01-02T23:59:00Z"):
         server = Changes(tmp_path, person("ben"), person("twin", link=by_number("ann")))
         await server.links.sweep(server.follow)
         assert (server.asked, server.followed) == ([since], ["twin"])
+
+
+async def test_a_new_gateway_searches_from_where_the_sweeps_have_got_once_it_can_read_that(tmp_path, mock_clock):
+    (tmp_path / "links.json").write_bytes(RECORDED_POSITION)
+    server = Changes(tmp_path, person("twin", link=by_number("ann")))
+    with outage(server.store):
+        assert await server.links.linking_to({(MRN, "ann")}) == {"twin"}
+    mock_clock.jump(60)
+    await server.links.count()
+    assert server.asked == ["ge2027-01-15T07:59:00Z", "ge2026-01-01T00:00:00Z"]
 
 
 @pytest.mark.parametrize(("lag_s", "since"), [(0, "ge2026-01-02T23:59:58Z"), (120, "ge2026-01-02T23:57:58Z")])

@@ -6,6 +6,7 @@ from urllib.parse import parse_qsl
 
 import httpx2
 import pytest
+import trio
 
 from p2pledger.gateway.r4 import OVERLAY, REMOTE, VAULT, Interface
 from p2pledger.gateway.requests import parse
@@ -112,7 +113,7 @@ async def test_pages_neither_lose_nor_repeat_a_record(place: Place, monkeypatch:
         place.behind.put({**dated(day), **ANN})
     place.behind.put({**dated(1), **ANN, **HIV})
     assert ids(await next_page(place, first)) == ["day-2"]
-    monkeypatch.setattr(page_orders.PageOrders, "get", lambda *_: None)
+    monkeypatch.setattr(page_orders.PageOrders, "get", lambda *_: trio.sleep(0))
     again = await place.get(query)
     assert ids(await next_page(place, again)) == ["day-3", "day-2"]
     assert (await next_page(place, first)).status_code == 410

@@ -3,6 +3,7 @@
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import httpx2
@@ -15,7 +16,16 @@ from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
 from p2pledger.gateway.operations.subscription_sender import PAUSE_FIRST_MS
-from p2pledger.gateway.operations.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.operations.subscription_store import (
+    PER_SUBSCRIBER_MAX,
+    Subscription,
+    SubscriptionStore,
+    allowed_by,
+)
+from p2pledger.http.errors import RequestError
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from tests.unit.gateway.place import Place, ids, observation
 
 
@@ -67,8 +77,7 @@ async def test_a_subscriber_is_told_of_each_access_and_again_until_it_answers(pl
         await subscription_sender.notify_once()
         await subscription_sender.notify_once()
         assert subscriber.heard == [b"", b""]
-    (place.folder / "subscriptions" / "other.json").write_text("{}")
-    (kept,) = SubscriptionFolder(place.folder / "subscriptions").all()
+    (kept,) = await SubscriptionStore(place.setup.open_store()).all()
     assert (kept.told, kept.failures) == ("1", 0)
 
 
@@ -105,6 +114,23 @@ async def test_a_subscription_is_its_subscribers_alone(place: Place) -> None:
     assert (await place.get(f"Subscription/{made}")).status_code == 404
     assert (await place.http.delete(address, headers=headers)).status_code == 204
     assert ids(await place.get("Subscription", "audit")) == []
+
+
+@pytest.mark.usefixtures("each_database")
+async def test_subscriptions_are_limited_and_a_deleted_one_stays_deleted(tmp_path: Path) -> None:
+    store = SubscriptionStore(Store(Location(tmp_path / "gateway.db"), StoreKeys.derive(bytes(32), "gateway")))
+    *allowed, last = (
+        Subscription(str(number), "", "audit", False, "ann", "Consent", "", "")
+        for number in range(PER_SUBSCRIBER_MAX + 1)
+    )
+    for one in allowed:
+        await store.add(one)
+    with pytest.raises(RequestError, match="429"):
+        await store.add(last)
+    await store.delete(allowed[0].id)
+    await store.change(allowed[0])
+    await store.add(last)
+    assert {*await store.all()} == {*allowed[1:], last}
 
 
 async def test_what_is_not_possible_is_refused_with_its_element(place: Place) -> None:

@@ -13,8 +13,8 @@ from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.labels.handles import CompartmentHandles
-from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import ExportOrder, Exports
+from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
@@ -26,6 +26,9 @@ from p2pledger.http.auth.tokens import Bearer
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records import lost_labels
+from p2pledger.store.keys import StoreKeys
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
@@ -46,7 +49,8 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
     PeopleTable(tables).enter({(SYSTEM, "ann"): Person(Bytes16(id16("Berg")), Bytes16(PID))})
     ward, chain = hospital.ward, hospital.ward.chain
     ward.consent(ward.chart.of_classes("allergy", "immunization"))
-    files = ExportFolder(tmp_path / "exports", lambda: chain.now_ms / 1000)
+    store = Store(Location(tmp_path / "gateway.db"), StoreKeys.derive(bytes(32), "gateway"))
+    files = ExportStore(store, tmp_path)
     async with (
         hospital.open() as custodian,
         ward.reader(ward.holders(), account=GATEWAY) as ledger,
@@ -65,12 +69,10 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         order = ExportOrder(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
         with trio.fail_after(200):
-            while (found := await exports.finished(order.owner, job)) is None:
+            while (found := (await exports.status(order.query, job)).manifest) is None:
                 await trio.sleep(0.01)  # A busy loop would starve the export's threads.
-    assert {one.type for one in found[0].files} == {"Immunization", "proofs"}
-    records, proofs = [
-        files.read(order.owner, job, f"{kind}.ndjson").splitlines() for kind in ("Immunization", "proofs")
-    ]
+    assert {one.type for one in found.files} == {"Immunization", "proofs"}
+    records, proofs = [files.read(job, f"{kind}.ndjson").splitlines() for kind in ("Immunization", "proofs")]
     assert len(records) == len(proofs) > 1
     for record, proof in zip(records, map(json.loads, proofs), strict=True):
         ((_, held),) = lost_labels.load(json.dumps(proof))

@@ -29,8 +29,8 @@ from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
-from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
@@ -44,6 +44,8 @@ from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.store.settings import Location
+from p2pledger.store.store import Store
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian
@@ -68,6 +70,7 @@ class VaultPlace:
     http: httpx2.AsyncClient
     url: str
     details: DetailQueue
+    store: Store
     claims: dict[str, Any] = field(default_factory=dict)
     """What the next tokens say beside that."""
 
@@ -121,7 +124,8 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         )
         changes = VaultWriter(directory, reading, VersionSupport(ledger))
         urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), custodian)
-        exports = Exports(ExportFolder(folder / "exports", now_s), reading, nursery, now_s)
+        store = Store(Location(folder / "gateway.db", journal="wal"), keys.store_keys(), now_s)
+        exports = Exports(ExportStore(store, folder), reading, nursery, now_s)
         reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)
         operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
         fhir = FhirApi(
@@ -134,7 +138,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             extra_routes=[operations, ExportHandler(exports, VAULT, urls)],
         )
         await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
-        yield VaultPlace(hospital, custodian, changes, issuer, http, base, details)
+        yield VaultPlace(hospital, custodian, changes, issuer, http, base, details, store)
         details.close()
         nursery.cancel_scope.cancel()
 
