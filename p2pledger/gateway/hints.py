@@ -2,7 +2,8 @@
 
 A hint says where to look, such as in which chart a reader has met an id. It never says what may be shown. Each process
 keeps its own hints in memory and writes them to a store, and a response waits until its hints are there. While the
-store is down, nobody waits: the hints are written later, and a gateway knows only its own.
+store is down, nobody waits: the hints are written later, and a gateway knows only its own. Nor does anybody wait for an
+embedded store, which only has to outlast a restart, since each caller stays with one worker.
 """
 
 import json
@@ -29,6 +30,8 @@ _REWRITE_MS = 10_000
 """An unchanged hint is written again only after this time, because another gateway may have replaced it."""
 _BATCH_MAX, _UNSAVED_MAX = 2_000, 200_000
 _RETRY_S = 1.0
+_GATHER_S = 2.0
+"""How long hints are gathered for an embedded store, because a commit costs as much as dozens of rows."""
 _log = structlog.get_logger()
 _awaited: ContextVar[dict["Hints", int] | None] = ContextVar("awaited_hints", default=None)
 """The number of the last hint that the current request has noted."""
@@ -78,7 +81,7 @@ class Hints:
     def note(self, table: HintTable, hints: Mapping[Key, Hint]) -> None:
         """Remember hints, and have the current request wait for them before it responds."""
         memory, now_ms = self._memory_of(table), 0 if self._store is None else self._store.now_ms()
-        awaited = _awaited.get()
+        awaited = None if self._gather_s else _awaited.get()
         for key, new in hints.items():
             entry = memory.get(key)
             hint = new if entry is None or table.combine is None else table.combine(new, entry.hint)
@@ -109,6 +112,8 @@ class Hints:
             if not self._unsaved and not self._is_down:
                 self._work = trio.Event()
                 await self._work.wait()
+            if self._gather_s and len(self._unsaved) < _BATCH_MAX:
+                await trio.sleep(self._gather_s)
             try:
                 await self._save_some()
             except StoreError as error:
@@ -122,6 +127,10 @@ class Hints:
                 await self._progress.wait()
             return
         self._note_outage("no answer in time")
+
+    @property
+    def _gather_s(self) -> float:
+        return 0 if self._store is None or self._store.is_shared else _GATHER_S
 
     def _memory_of(self, table: HintTable) -> LRUCache[Key, _Entry]:
         if table not in self._memory:

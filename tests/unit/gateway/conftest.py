@@ -30,6 +30,12 @@ def frozen_time(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest)
 
 
 @pytest.fixture
+def shared_hints(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write hints to an embedded store as promptly as to a server, so that a test's gateways can share one."""
+    monkeypatch.setattr("p2pledger.gateway.hints._GATHER_S", 0)
+
+
+@pytest.fixture
 def without_leases() -> None:
     """Make the gateway of `place` send a transaction for each read."""
 

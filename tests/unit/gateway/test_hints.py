@@ -22,7 +22,7 @@ def clock():
 
 
 @pytest.fixture
-async def gateways(each_database, tmp_path, nursery, clock):
+async def gateways(each_database, shared_hints, tmp_path, nursery, clock):
     store = Store(Location(tmp_path / "gateway.db"), StoreKeys.derive(bytes(32), "gateway"), lambda: clock[0])
     found = [Hints.beside(store, 100) for _ in range(3)]
     for one in found:
@@ -52,6 +52,19 @@ async def test_a_repeated_hint_is_written_once_and_an_oversized_one_never(gatewa
     for hint in (["here"], ["here"], ["long"] * 11):
         await note(gateways[0], TABLE, *hint)
     assert len(writes) == 1
+
+
+async def test_nobody_waits_for_an_embedded_store_which_keeps_the_hints_for_the_next_start(
+    tmp_path, nursery, mock_clock
+):
+    store = Store(Location(tmp_path / "gateway.db"), StoreKeys.derive(bytes(32), "gateway"))
+    before, after = Hints.beside(store, 100), Hints.beside(store, 100)
+    nursery.start_soon(before.save_always)
+    await note(before, TABLE, "here")
+    assert await after.find(TABLE, [KEY]) == {}
+    mock_clock.jump(hints_module._GATHER_S)
+    await before.wait_until_saved(1)
+    assert await after.find(TABLE, [KEY]) == {KEY: ("here",)}
 
 
 async def test_the_recent_charts_of_all_gateways_are_joined(gateways):

@@ -58,7 +58,7 @@ def revealed(paths, status_url):
 
 
 @pytest.mark.slow
-async def test_the_embedded_stores_hold_no_content(place):
+async def test_the_embedded_stores_hold_no_content(shared_hints, place):
     with_located_records(place)
     status_url = await use_everything(place)
     files = [path for pattern in ("gateway.db*", "hints.db*", "exports/**/*") for path in place.folder.glob(pattern)]

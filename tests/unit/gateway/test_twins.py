@@ -24,7 +24,7 @@ from tests.unit.gateway.twins import balanced, outage, twin
 from tests.unit.gateway.two_hospitals import entries, lakeside, matches
 from tests.unit.gateway.vaults import finding, vault_place
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("each_database")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("each_database", "shared_hints")]
 VISIT = {
     "resourceType": "Encounter",
     "id": "visit",
