@@ -32,7 +32,11 @@ class Lane:
     """How many of one account's transactions this process may have in flight without exceeding the nonce window."""
 
     def __init__(self) -> None:
-        self._place = secrets.randbelow(LANES)
+        self._place, self._is_pinned = secrets.randbelow(LANES), False
+
+    def pin(self, place: int | None) -> None:
+        """Stay on a place that is reserved for this process, whatever collides with it. None ends that."""
+        self._place, self._is_pinned = self._place if place is None else place, place is not None
 
     def first_from(self, number: int) -> int:
         """Return the lowest nonce in this lane that is at least `number`."""
@@ -40,7 +44,8 @@ class Lane:
 
     def leave(self) -> None:
         """Switch to another random subset of the nonces, because another process is using the current subset."""
-        self._place = (self._place + 1 + secrets.randbelow(LANES - 1)) % LANES
+        if not self._is_pinned:
+            self._place = (self._place + 1 + secrets.randbelow(LANES - 1)) % LANES
 
 
 class AllNonces:

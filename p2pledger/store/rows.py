@@ -1,7 +1,8 @@
 """A store's tables of named values, as seen through one connection."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from p2pledger.primitives.codec import decode, encode
@@ -128,6 +129,16 @@ class LockedRows(Rows):
         self._expiring: dict[str, int] = defaultdict(int)
         """How many rows that expire have been written to each table."""
         self._bytes = 0
+        self._watcher: Callable[[str, bytes], None] | None = None
+
+    @contextmanager
+    def watched(self, watcher: Callable[[str, bytes], None]) -> Iterator[None]:
+        """Pass the table and name of each row that is put or deleted within the block to `watcher`."""
+        self._watcher = watcher
+        try:
+            yield
+        finally:
+            self._watcher = None
 
     def get(self, table: str, name: bytes) -> bytes | None:
         if (table, name) in self._known:
@@ -197,6 +208,8 @@ class LockedRows(Rows):
         return len(found)
 
     def _change(self, table: str, name: bytes, change: _Change) -> None:
+        if self._watcher is not None:
+            self._watcher(table, name)
         self._unwritten[table, name] = change
         self._remember(table, name, change.value)
 

@@ -132,6 +132,11 @@ class Store:
                 for lock in held_locks(self._database):
                     lock.fence(connection)
 
+    def snapshot(self) -> "AbstractContextManager[Connection]":
+        """Borrow a connection that sees no later commit."""
+        self._check_keys()
+        return self._database.snapshot()
+
     def begin_one_statement(self) -> "AbstractContextManager[Connection]":
         """Borrow a connection for a change that is one statement on PostgreSQL, and needs no BEGIN and COMMIT there."""
         return self.connect() if self.is_shared and not held_locks(self._database) else self.begin()

@@ -233,6 +233,16 @@ class Statements(ABC):
         return statements
 
     @cached_property
+    def dump_rows(self) -> Statement:
+        entries = self._entries
+        columns = (entries.c[one] for one in CONTENTS["entries"])
+        return self._compile(sa.select(*columns).where(*self._each_of(entries.c.name)))
+
+    @cached_property
+    def clear_rows(self) -> Statement:
+        return self._compile(sa.delete(self._entries).where(matches(self._entries.c.kind)))
+
+    @cached_property
     def load(self) -> dict[str, Statement]:
         tables = self._tables
         return {one: self._compile(self._insert_each(tables[one], "kind", *names)) for one, names in CONTENTS.items()}
