@@ -17,7 +17,7 @@ from p2pledger.execution import addresses, governance
 from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
 from p2pledger.execution.steps import Metered
 from p2pledger.health import pruning, trials, vitals
-from p2pledger.health.access import break_glass, emergency, leases
+from p2pledger.health.access import break_glass, emergency, emergency_sequences, leases
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import blocks, proxies, proxy_limits, proxy_rules, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
@@ -74,6 +74,7 @@ Operation: TypeAlias = (
     | break_glass.BtgReview
     | integrity.IntegrityAlert
     | emergency.EmergencyAnchor
+    | emergency_sequences.EmergencySequenceAnchor
     | threshold_key_contracts.LtsInit
     | threshold_key_contracts.LtsDeal
     | threshold_key_contracts.LtsComplaint

@@ -42,6 +42,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x44   | did (16)                          | AccessCounts                                      |
 | 0x45   | account key (32)                  | Refusals in a window                              |
 | 0x46   | organisation (16)                 | OfflineHead: its anchored emergency openings      |
+| 0x47   | organisation (16) ‖ sequence (16) | OfflineHead of one machine's own openings         |
 | 0x50   | pid (16)                          | LogHead: counts and hashes of the last lines      |
 | 0x51   | pid (16) ‖ sequence (8, BE)       | LogLine; in the line store from version 3 on      |
 | 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine; likewise                             |
@@ -131,6 +132,7 @@ ORGANISATION_RATE = b"\x43"
 PERSON_RATE = b"\x44"
 REFUSALS = b"\x45"
 OFFLINE_HEAD = b"\x46"
+SEQUENCE_HEAD = b"\x47"
 LOG_HEAD = b"\x50"
 LOG_LINE = b"\x51"
 RELEASE_LINE = b"\x52"
@@ -373,6 +375,11 @@ def refusals(account: bytes) -> bytes:
 def offline_head(organisation: bytes) -> bytes:
     """Return the state key of the count and last hash of an organisation's offline emergency openings."""
     return OFFLINE_HEAD + organisation
+
+
+def sequence_head(organisation: bytes, sequence: bytes) -> bytes:
+    """Return the state key of the count and last hash of one machine's own sequence of emergency openings."""
+    return SEQUENCE_HEAD + organisation + sequence
 
 
 def log_head(pid: bytes) -> bytes:

@@ -10,6 +10,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction
 from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
+from p2pledger.health.access import emergency_sequences
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed.proposals import ContractVoting
@@ -57,6 +58,7 @@ def _contracts(periods: Periods) -> Contracts:
         **holder_rules.CONTRACTS,
         **granting.CONTRACTS,
         **proxy_contracts.CONTRACTS,
+        **emergency_sequences.CONTRACTS,
     }
 
 

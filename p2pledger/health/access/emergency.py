@@ -134,6 +134,11 @@ def decode_offline_head(data: bytes) -> OfflineHead:
 
 def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
     """Execute `EmergencyAnchor`; see that class for the refusal codes."""
+    return anchor_after(state_keys.offline_head(operation.opening.organisation), EMPTY, operation, call, state)
+
+
+def anchor_after(key: bytes, empty: OfflineHead, operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
+    """Log an opening as the next of the sequence whose head is under `key`, or is `empty` before its first entry."""
     opening = operation.opening
     organisation = directory.require_organisation(call, state)
     if organisation.id != opening.organisation:
@@ -143,7 +148,7 @@ def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_NOT_FOUND)
     if access_contracts.is_id_taken(opening.access_id, state):
         raise Refused(Code.E_DUP)
-    before = offline_head(organisation.id, state)
+    before = empty if (head := state.get(key)) is None else decode_offline_head(head)
     if (opening.number, opening.previous) != (before.count + 1, before.hash):
         raise Refused(Code.E_STATE)
     if opening.reason_commit == _ZERO:
@@ -152,7 +157,7 @@ def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_FORMAT)
     if not verify(opening.reader, opening_bytes(call.chain, opening), operation.signature):
         raise Refused(Code.E_POP)
-    return _log_opening(opening, _reader_of(opening, state), call, state)
+    return _log_opening(opening, _reader_of(opening, state), key, call, state)
 
 
 def _reader_of(opening: OfflineOpening, state: StateView) -> Bytes16:
@@ -164,7 +169,7 @@ def _reader_of(opening: OfflineOpening, state: StateView) -> Bytes16:
     return identity.did
 
 
-def _log_opening(opening: OfflineOpening, did: Bytes16, call: Call, state: StateView) -> Outcome:
+def _log_opening(opening: OfflineOpening, did: Bytes16, key: bytes, call: Call, state: StateView) -> Outcome:
     before = log.head(opening.pid, state)
     line = log.LogLine(
         pid=opening.pid,
@@ -207,7 +212,7 @@ def _log_opening(opening: OfflineOpening, did: Bytes16, call: Call, state: State
         writes={
             **added,
             state_keys.access(opening.access_id): encode(kept),
-            state_keys.offline_head(opening.organisation): encode(OfflineHead(opening.number, opening.hash)),
+            key: encode(OfflineHead(opening.number, opening.hash)),
             **use.writes,
         },
         events=[encode(decided), encode(anchored), *use.events],

@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from p2pledger.health.access.break_glass import BtgReview
 from p2pledger.health.access.emergency import EmergencyAnchor, OfflineOpening, sign_opening
+from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor, sequence_start
 from p2pledger.health.access.leases import LEASE, NO_SCOPE, LeaseClose
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentRevoke, sign_pop
@@ -58,6 +59,9 @@ def open_offline(chain: Chain) -> None:
         reason_commit=hash32("reason"),
     )
     chain.run(chain.city.account, EmergencyAnchor(opening, sign_opening(doctor.signing, chain.id, opening)))
+    machine = id16("machine")
+    own = replace(opening, previous=sequence_start(machine), access_id=id16("without the database"))
+    chain.run(chain.city.account, EmergencySequenceAnchor(machine, own, sign_opening(doctor.signing, chain.id, own)))
 
 
 def read_under_a_lease(chain: Chain) -> None:
