@@ -2,8 +2,6 @@
 
 import ast
 from collections.abc import Iterator
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from prometheus_client.registry import Collector
 
@@ -20,8 +18,7 @@ def page() -> list[str]:
     """List the metrics of node, vault service and gateway."""
     node = make_metrics()
     node.node_info.labels("", "", "")  # A metric shows its labels only once it has a sample.
-    with TemporaryDirectory() as empty:
-        vault = list(_rows(VaultMetrics(ClientCounters(), lambda: 0, Path(empty, "audit"))))
+    vault = list(_rows(VaultMetrics(ClientCounters(), lambda: 0)))
     return [
         "# Metrics",
         "Each daemon serves Prometheus metrics at `/metrics` on its ops port, which listens on loopback only. "

@@ -1,7 +1,7 @@
 """The vault service process, and the configuration of a home's vault and its replicas.
 
-The service is a separate process, so that its I/O cannot delay votes. It can also run on another machine,
-with the node's keys. It checks with its own node before serving anything to a reader.
+The service is a separate process, so that its I/O cannot delay votes. Any number can run on several machines
+(`service_folder.py`). It checks with its own node before serving anything to a reader.
 """
 
 import json
@@ -9,7 +9,7 @@ import math
 import os
 import re
 import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -31,13 +31,17 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.erasure_recheck import ErasureRepeater
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.index_keeper import IndexKeeper
+from p2pledger.custodian.machines import require_same_records
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
 from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.database import office_location, open_stand_in, open_tables
+from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.failover import FailoverReplica
+from p2pledger.custodian.service.outage_requests import is_answered_in_outages
 from p2pledger.custodian.service.replica_handover import FailoverUpdater
+from p2pledger.custodian.upkeep import StoreFacts, Upkeep
+from p2pledger.custodian.withheld import WithheldRows
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
@@ -51,7 +55,7 @@ from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsSe
 from p2pledger.node.process import connections_that_fit
 from p2pledger.node.systemd import run_watchdog, tell
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.records.batch_index import IndexSettings
@@ -59,16 +63,18 @@ from p2pledger.records.integrity import alert
 from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.records.vault_service import RecordService
+from p2pledger.records.withheld import WithheldFile
 from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.home_lock import exclusive_lock, holder_of
+from p2pledger.store.errors import StoreUnreachable
 from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
 from p2pledger.vault.copies import Copies
 from p2pledger.vault.custodian_wire import CustodianRequest
-from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
+from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore, is_content
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.privacy_wire import AccessScope
-from p2pledger.vault.replicas import Finding, Replicas
+from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import SETTINGS, Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
@@ -87,6 +93,8 @@ INDEXING_PATIENCE_S = 5.0
 FETCHES_MAX = 4
 """How many readers' records are loaded concurrently. Other readers wait."""
 
+Job = Callable[[], Awaitable[None]]
+
 log = structlog.get_logger()
 
 
@@ -103,8 +111,18 @@ def own_vault(home: Home, custodian: Custodian, progress: Progress = silent, pat
 
     `progress` and `patience_s` apply to a lookup that finds many batches to index; see `IndexSettings`.
     """
-    index = IndexSettings(open_tables(home, custodian), progress, patience_s)
-    return Vault(own_store(home), custodian.box, home.layout.charts, home.layout.withheld, index=index)
+    tables, vault = open_tables(home, custodian), home.config.vault
+    with suppress(StoreUnreachable):  # Nothing can be written then, and only a machine that has passed has a copy.
+        require_same_records(home, tables)
+    additions = _part_of_bucket(home, "withheld") if tables.is_shared and vault.store else None
+    withheld = WithheldRows(tables, WithheldFile(home.layout.withheld), additions)
+    index = IndexSettings(tables, progress, patience_s)
+    return Vault(own_store(home), custodian.box, home.layout.charts, withheld, index=index)
+
+
+def _part_of_bucket(home: Home, prefix: str) -> BucketStore:
+    vault = home.config.vault
+    return BucketStore.at(f"{vault.store.rstrip('/')}/{prefix}", vault.s3_endpoint, vault.s3_region)
 
 
 def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
@@ -112,10 +130,8 @@ def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
 
     Raises ConfigError.
     """
-    vault = home.config.vault
-    if vault.store:
-        url = f"{vault.store.rstrip('/')}/copies/{owner.hex()}"
-        return BucketStore.at(url, vault.s3_endpoint, vault.s3_region)
+    if home.config.vault.store:
+        return _part_of_bucket(home, f"copies/{owner.hex()}")
     return DirectoryStore(home.layout.vault_copies / owner.hex())
 
 
@@ -232,7 +248,8 @@ class VaultProcess:
         self._node = node
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
-        self._erasures = ErasureRepeater(node, vault, replicas)
+        self._tables = tables = open_tables(home, custodian_of(home))
+        self._erasures = ErasureRepeater(node, vault, replicas, tables)
         self._index = IndexKeeper(vault.index)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
@@ -240,10 +257,7 @@ class VaultProcess:
         self._copies = Copies(NodeId(home.node), lambda owner: copies_of(home, owner), self._has_room)
         self._gathering = trio.Semaphore(FETCHES_MAX)
         settings, house = home.config.vault, home.card.organisation
-        own, custodian = (
-            gateways_of("vault.gateways", settings.gateways),
-            Custodian.of_box_seed(house, home.office().box.seed),
-        )
+        own, custodian = gateways_of("vault.gateways", settings.gateways), custodian_of(home)
         layout, staff = home.layout, home.layout.root / settings.staff
         self._dispatcher = CustodianDispatcher(
             lambda: node.ledger,
@@ -254,12 +268,12 @@ class VaultProcess:
             layout.labels,
             staff,
             own,
-            layout.root / "emergency",
+            layout.emergency,
             settings.shared_systems,
         )
         self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
-        gateways, tables = own | gateways_of("vault.partners", settings.partners), open_tables(home, custodian)
-        self._locks, self._scopes = tables.locks, AccessScopes(tables)
+        gateways = own | gateways_of("vault.partners", settings.partners)
+        self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._restores = RestoreWatcher(lambda: node.ledger, home, tables)
         self._briefers = {
             place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
@@ -280,9 +294,9 @@ class VaultProcess:
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled, reporting the bound ports through `task_status`. Raises ConfigError or StoreError."""
         registry = CollectorRegistry()
-        service, audit, restores = self.service, self.home.layout.vault_audit, self._restores
+        service, facts, restores = self.service, self._upkeep.facts, self._restores
         registry.register(
-            VaultMetrics(service.counters, lambda: len(service.sessions), audit, lambda: restores.is_held)
+            VaultMetrics(service.counters, lambda: len(service.sessions), facts, lambda: restores.is_held)
         )
         listen = self._instance.listen
         with OpsServer(self._instance.ops_listen, self.board, registry, self.home.config.ops.allow_remote) as ops:
@@ -299,16 +313,10 @@ class VaultProcess:
                 nursery.start_soon(self._raise_alarms)
                 nursery.start_soon(self._follow_members)
                 nursery.start_soon(self._follow_address_book)
-                nursery.start_soon(self._follow_account)
-                if self._briefers:
-                    nursery.start_soon(self._locks.run_single, "failover replicas", self._update_failover_replicas)
-                nursery.start_soon(self._dispatcher.patients.send_always)
+                nursery.start_soon(self._upkeep.run)
                 nursery.start_soon(self._dispatcher.identities.prepare)
-                if self.home.config.vault.gateways:
-                    nursery.start_soon(self._dispatcher.staff.check_always)
-                    nursery.start_soon(self._dispatcher.staff.suspend_deactivated_always)
-                    nursery.start_soon(self._dispatcher.staff.retry_deferred_forever)
-                    nursery.start_soon(self._dispatcher.summaries.anchor_always)
+                for name, tasks in self._single_jobs().items():
+                    nursery.start_soon(self._tables.locks.run_single, name, partial(_run_all, tasks))
                 ports = {"vault": port, "ops": ops.port}
                 _replace(
                     instance_file(self.home.layout.vault_ports, self._instance.name), {**ports, "pid": os.getpid()}
@@ -330,23 +338,24 @@ class VaultProcess:
             "erasures": self._erasures.has_tried or is_late,
             "charts": self._index.has_tried or is_late,
             "patients": self._restores.has_tried or is_late,
+            "database": self._upkeep.keeper is None or self._upkeep.keeper.is_ready,
         }
 
-    async def _update_failover_replicas(self) -> None:
-        """Keep the failover replicas up to date. One service does this, and another takes over when it ends."""
-        async with trio.open_nursery() as nursery:
-            for place, briefer in self._briefers.items():
-                nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
-
-    async def _follow_account(self) -> None:
-        """Notice a rotated account key quickly, because no reader is served with the old one."""
-        while True:
-            await trio.sleep(POST_EVERY_S)
-            try:
-                self._node.follow_account()
-            except ConfigError as error:
-                log.warning("account_key_not_read", reason=str(error))
-                await trio.sleep(MEMBERS_EVERY_S)
+    def _single_jobs(self) -> dict[str, list[Job]]:
+        """Return the jobs that one service does for all. Another takes a job over when that service ends."""
+        dispatcher, staff = self._dispatcher, self._dispatcher.staff
+        jobs: dict[str, list[Job]] = {
+            "enrolment sender": [dispatcher.patients.send_always],
+            "emergency openings": [dispatcher.summaries.anchor_always],
+            "staff checks": [staff.check_always, staff.suspend_deactivated_always, staff.retry_deferred_forever],
+            "failover replicas": [
+                partial(briefer.brief_always, partial(self._open_holder, place))
+                for place, briefer in self._briefers.items()
+            ],
+        }
+        if not self.home.config.vault.gateways:
+            del jobs["emergency openings"], jobs["staff checks"]
+        return {name: tasks for name, tasks in jobs.items() if tasks}
 
     async def _follow_members(self) -> None:
         while True:
@@ -376,6 +385,10 @@ class VaultProcess:
     async def _answer(self, caller: Caller, question: Question) -> Answer:
         if caller.organisation is not None:
             return await self._answer_custodian(caller.organisation, question)
+        work = partial(self._answer_reader, caller, question)
+        return await (self._tables.despite_outage(work) if is_answered_in_outages(question) else work())
+
+    async def _answer_reader(self, caller: Caller, question: Question) -> Answer:
         if isinstance(question, AskStandIn):
             async with self._gathering:
                 return await self._stand_in(question.custodian).answer(caller, question.question)
@@ -401,8 +414,11 @@ class VaultProcess:
                 raise Rejected(Code.E_BUSY, "this vault has no room for more consent cards and manifest keys")
             return await self._stand_in(owner).learn(question)
         answer = await self._copies.answer(owner, question)
-        if isinstance(question, PutObject) and owner in self._standing_in:
-            self._standing_in[owner].vault.forget(question.name)
+        is_standing_in = owner in self._standing_in or self._tables.is_shared  # Another machine may be.
+        if isinstance(question, PutObject) and not is_content(question.name) and is_standing_in:
+            with suppress(StoreError):  # The copy is stored. Whoever reads it finds out that the key no longer fits.
+                if not self._tables.is_down:
+                    await trio.to_thread.run_sync(self._stand_in(owner).vault.forget, question.name)
         return answer
 
     def _stand_in(self, owner: Bytes16) -> FailoverReplica:
@@ -449,13 +465,19 @@ class VaultProcess:
         return bool(self.home.config.vault.store) or has_room(self.home, self.home.layout.root)
 
 
+async def _run_all(tasks: Sequence[Job]) -> None:
+    async with trio.open_nursery() as nursery:
+        for task in tasks:
+            nursery.start_soon(task)
+
+
 @dataclass(frozen=True, eq=False)  # a registry finds its collectors by identity
 class VaultMetrics(Collector):
     """A Prometheus collector for the service's counters and the result of the last audit."""
 
     counters: ClientCounters
     callers: Callable[[], int]
-    audit: Path
+    facts: Callable[[], StoreFacts] = StoreFacts
     is_enrolment_held: Callable[[], bool] = lambda: False
 
     def collect(self) -> Iterator[Metric]:
@@ -475,7 +497,12 @@ class VaultMetrics(Collector):
         yield GaugeMetricFamily("p2pledger_vault_callers", "Client sessions that are open now.", value=self.callers())
         text = "1 while new patients are not enrolled, because a restore has lost patients whom the chain has."
         yield GaugeMetricFamily("p2pledger_vault_enrolment_held", text, value=self.is_enrolment_held())
-        at_s, failed = last_audit(self.audit)
+        facts = self.facts()
+        text = "0 while the shared database does not answer, and reads come from this machine's copy of it."
+        yield GaugeMetricFamily("p2pledger_vault_database_up", text, value=facts.is_database_up)
+        text = "What this machine has logged while the database was down, and has not stored there yet."
+        yield GaugeMetricFamily("p2pledger_vault_spooled", text, value=facts.spooled)
+        at_s, failed = facts.audit
         yield GaugeMetricFamily(
             "p2pledger_vault_audit_timestamp_seconds", "When 'vault audit' last ran; 0 if never.", value=at_s
         )
@@ -523,24 +550,6 @@ def accepted_as_lost(home: Home) -> set[str]:
 async def require_fresh_state(ledger: LedgerClient, home: Home) -> None:
     """Raise Stale unless the home's state store, which `committed_roots` reads, has every transaction so far."""
     await (wait_for_fresh_state(ledger, home) if home.state.is_dir() else fresh_checkpoint(ledger))
-
-
-def note_audit(home: Home, findings: Sequence[Finding], now_ms: int) -> None:
-    """Save an audit's result for the service's metrics."""
-    failed = sum(not one.is_good for one in findings)
-    _replace(home.layout.vault_audit, {"time_ms": now_ms, "holders": len(findings), "failed": failed})
-
-
-def last_audit(path: Path) -> tuple[float, int]:
-    """Return the time of the last replica audit, in seconds, and the number of replica holders that failed it.
-
-    Both are zero if the file with the audit's result is missing or damaged.
-    """
-    try:
-        parts = json.loads(path.read_text())
-        return parts["time_ms"] / 1000, int(parts["failed"])
-    except (OSError, ValueError, KeyError, TypeError):
-        return 0.0, 0
 
 
 def _replace(path: Path, document: Mapping[str, int]) -> None:

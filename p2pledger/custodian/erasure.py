@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain as chain_of
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -27,6 +27,10 @@ from p2pledger.client.fresh import fresh_checkpoint, fresh_state
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.backup import Backups, BackupSet
+from p2pledger.custodian.erasure_rows import ErasureRows, table_of
+from p2pledger.custodian.file_import import put_missing
+from p2pledger.custodian.machines import confirm_backups
+from p2pledger.custodian.service.database import Tables
 from p2pledger.fhir.identity import may_be_same_source
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
@@ -49,12 +53,9 @@ from p2pledger.primitives.ids import U64, Bytes16, Bytes32, ChainId, Millis, Sig
 from p2pledger.records.attached_files import attached_files, records_of_files
 from p2pledger.records.manifest import Manifest, copies_of, open_record, seal_manifest
 from p2pledger.records.vault import Vault, names_of
-from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
 from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, check_capsule
 from p2pledger.vault.objects import ObjectStore, is_content
 from p2pledger.wallet.keyring import Custodian, Patient
-
-T = TypeVar("T")
 
 _FILE_BYTES_MAX = 4 * 1024 * 1024
 """An order or a letter for 10,000 records takes less than 1 MiB."""
@@ -440,7 +441,7 @@ def erase_again(context: "ErasureContext", parts: Mapping[ErasedPart, Patient]) 
     return names
 
 
-# Orders and reports in the home
+# Orders and reports in the database
 
 
 class EraseReport(Record, frozen=True):
@@ -459,66 +460,57 @@ class EraseReport(Record, frozen=True):
 
 
 class ErasureFiles:
-    """The erasure orders in progress and the reports of finished erasures, stored in the home directory."""
+    """The erasure orders in progress and the reports of finished erasures. All calls block, and raise StoreError."""
 
-    def __init__(self, root: Path) -> None:
-        """Raises ConfigError if the directory is not private."""
-        self._root = root
-        make_private_folder(root)
+    def __init__(self, root: Path, tables: Tables | None = None) -> None:
+        """Open them in the custodian's database, as `ErasureRows` does. Raises ConfigError."""
+        self._rows = ErasureRows(root, tables)
 
     def order(self, erase_id: bytes) -> EraseOrder | None:
-        """Return the list of objects to delete for an erasure, if the erasure is in progress. Raises StoreError."""
-        return self._read(EraseOrder, self._path(erase_id, "order"))
+        """Return the list of objects to delete for an erasure, if the erasure is in progress."""
+        return self._rows.read("order", erase_id, EraseOrder)
 
     def begin(self, order: EraseOrder) -> None:
         """Store an erasure order durably. Raises InvalidInput if another erasure is unfinished."""
-        others = [path.stem for path in self._root.glob("*.order") if path.stem != order.erase_id.hex()]
-        if others:
-            raise InvalidInput(f"erasure {others[0]} is not finished here: run and certify it first")
-        create_private(self._path(order.erase_id, "order"), encode(order))
+        with self._rows.tables.transaction() as rows:
+            if others := sorted(name for name, _ in rows.all(table_of("order")) if name != order.erase_id):
+                raise InvalidInput(f"erasure {others[0].hex()} is not finished here: run and certify it first")
+            put_missing(rows, table_of("order"), {order.erase_id: encode(order)})
 
     def set_aside(self, erase_id: bytes, make: Callable[[], EraseOrder]) -> None:
         """Store the order of an erasure whose records are about to be deleted before the erasure has begun here."""
         if self.order(erase_id) is None and self.order_set_aside(erase_id) is None:
-            create_private(self._path(erase_id, "aside"), encode(make()))
+            self._rows.add("aside", erase_id, encode(make()))
 
     def order_set_aside(self, erase_id: bytes) -> EraseOrder | None:
-        """Return the order that `set_aside` has stored, if any. Raises StoreError."""
-        return self._read(EraseOrder, self._path(erase_id, "aside"))
+        """Return the order that `set_aside` has stored, if any."""
+        return self._rows.read("aside", erase_id, EraseOrder)
 
     def note_returned(self, manifest_hash: bytes) -> None:
         """Remember a manifest that has come back with erased records, to recognise the backups that contain it."""
-        put_private(self._path(manifest_hash, "returned"), b"")
-        sync_folder(self._root)
+        self._rows.add("returned", manifest_hash, b"")
 
     def returned(self) -> set[bytes]:
         """Return the hashes that `note_returned` has stored."""
-        return {bytes.fromhex(path.stem) for path in self._root.glob("*.returned")}
+        return {name for name, _ in self._rows.tables.all(table_of("returned"))}
+
+    def confirm_backups(self, erase_id: bytes) -> None:
+        """Note that an erasure has reached this machine's backups. Raises Unavailable until it has reached all."""
+        confirm_backups(self._rows.tables, erase_id)
 
     def report(self, erase_id: bytes) -> EraseReport | None:
-        """Return an erasure's report if it has been carried out. Raises StoreError."""
-        return self._read(EraseReport, self._path(erase_id, "report"))
+        """Return an erasure's report if it has been carried out."""
+        return self._rows.read("report", erase_id, EraseReport)
 
     def keep(self, report: EraseReport) -> None:
-        """Durably store the report of a completed erasure."""
-        create_private(self._path(report.erase_id, "report"), encode(report))
+        """Durably store the report of a completed erasure, unless it has one."""
+        self._rows.add("report", report.erase_id, encode(report))
 
     def finish(self, erase_id: bytes) -> None:
         """Delete an erasure order, which is no longer needed once the chain has the deletion certificate."""
-        for kind in ("aside", "order"):
-            self._path(erase_id, kind).unlink(missing_ok=True)
-        sync_folder(self._root)
-
-    def _path(self, erase_id: bytes, kind: str) -> Path:
-        return self._root / f"{erase_id.hex()}.{kind}"
-
-    def _read(self, kind: type[T], path: Path) -> T | None:
-        try:
-            return decode(kind, read_private(path, _FILE_BYTES_MAX), _FILE_BYTES_MAX)
-        except FileNotFoundError:
-            return None
-        except InvalidInput as error:
-            raise StoreError(f"{path} is damaged: {error}") from error
+        with self._rows.tables.transaction() as rows:
+            rows.delete(table_of("aside"), [erase_id])
+            rows.delete(table_of("order"), [erase_id])
 
 
 # The whole procedure for a custodian
@@ -545,7 +537,7 @@ def carry_out(asked: Erasure, house: ErasureContext, patient: Patient, now_ms: i
     """Run all steps of an erasure at the custodian, up to the report, yielding each step's name once it is durable.
 
     It resumes after a crash, and does nothing if the report exists. Raises InvalidInput if another erasure is
-    unfinished, Rejected or StoreError.
+    unfinished, Unavailable until it has also run on the other machines that have made backups, Rejected or StoreError.
     """
     erase_id = asked.request.erase_id
     if house.papers.report(erase_id) is not None:
@@ -567,6 +559,7 @@ def carry_out(asked: Erasure, house: ErasureContext, patient: Patient, now_ms: i
         raise StoreError(
             f"{counted(len(left), 'object')} of erasure {erase_id.hex()} could not be deleted, e.g. {left[0].hex()}"
         )
+    house.papers.confirm_backups(erase_id)
     holder = house.custodian.organisation
     house.papers.keep(EraseReport(erase_id, Bytes16(holder), len(order.names), tuple(steps), Millis(now_ms)))
     yield "report"

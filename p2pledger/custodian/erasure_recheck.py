@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -27,21 +28,24 @@ from p2pledger.custodian.erasure import (
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.ingest.commit import patient_of
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.service.database import open_locks
+from p2pledger.custodian.service.database import Tables, custodian_of, open_locks, open_tables
 from p2pledger.health import state_keys
 from p2pledger.health.records.erasure import ErasedPart, Erasure
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import P2PLedgerError, StoreError, Unavailable
 from p2pledger.records.vault import Vault
+from p2pledger.store.errors import LockBusy
 from p2pledger.vault.replicas import Replicas
-from p2pledger.wallet.keyring import Custodian
 
 RETRY_S = (2.0, 60.0)
 """The first and the longest pause after a failed attempt."""
 AGAIN_S = 24 * 3600.0
 LOCK = "erasures"
 """The lock that is held while manifests are rewritten, so that one erasure cannot restore what another has deleted."""
+
+_CHECKED = "erasure check"
+"""The table with the row that says that some machine has checked recently, and the lock that it holds meanwhile."""
 
 log = structlog.get_logger()
 
@@ -61,8 +65,11 @@ class Rechecked:
 
 def erasure_context(home: Home, vault: Vault) -> ErasureContext:
     """Return the stores and keys with which this home erases records. Raises ConfigError."""
-    custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
-    backups, files = Backups(home.layout.vault_backups), ErasureFiles(home.layout.root / "erasures")
+    custodian = custodian_of(home)
+    backups, files = (
+        Backups(home.layout.vault_backups),
+        ErasureFiles(home.layout.erasures, open_tables(home, custodian)),
+    )
     return ErasureContext(vault, home.founding.chain, custodian, backups, files)
 
 
@@ -168,6 +175,7 @@ class ErasureRepeater:
     node: OwnNode
     vault: Vault
     replicas: Replicas
+    tables: Tables
     has_tried: bool = False
     """Whether the first attempt is over. It fails if no node can tell what is erased, and is then repeated."""
 
@@ -176,9 +184,7 @@ class ErasureRepeater:
         failure, pause_s = "", RETRY_S[0]
         while True:
             try:
-                done = await recheck_vault(
-                    self.node.ledger, self.node.home, self.vault, self.replicas, is_thorough=False
-                )
+                done = await self._recheck_if_due()
             except (P2PLedgerError, trio.TooSlowError, OSError) as error:
                 if failure != type(error).__name__:
                     log.warning("erasures_not_checked", reason=str(error))
@@ -192,3 +198,22 @@ class ErasureRepeater:
             self.has_tried = True
             await trio.sleep(pause_s if failure else AGAIN_S)
             pause_s = min(1.5 * pause_s, RETRY_S[1])
+
+    async def _recheck_if_due(self) -> Rechecked:
+        """Recheck, unless that would cost a proof for each batch and only repeat what another machine does."""
+        home, tables = self.node.home, self.tables
+        recheck = partial(recheck_vault, self.node.ledger, home, self.vault, self.replicas, is_thorough=False)
+        if not tables.is_shared:
+            return await recheck()
+        if home.state.is_dir() or any(home.layout.vault_backups.glob("*")):
+            return await self._noted(await recheck())
+        with suppress(LockBusy):
+            async with tables.locks.hold(_CHECKED, wait_s=0):
+                if await trio.to_thread.run_sync(tables.get, _CHECKED, b"") is None:
+                    return await self._noted(await recheck())
+        return Rechecked(0, 0, 0)
+
+    async def _noted(self, done: Rechecked) -> Rechecked:
+        expires_ms = self.tables.now_ms() + int(AGAIN_S * 1000)
+        await trio.to_thread.run_sync(self.tables.put, _CHECKED, {b"": b""}, expires_ms)
+        return done

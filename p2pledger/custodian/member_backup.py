@@ -24,6 +24,7 @@ from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated_keys, vault_problems
 from p2pledger.custodian.backup_verdict import Verdict, require_databases, verdict_of, write_verdict
 from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.machines import note_backup_keys
 from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.backup import copy_home
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -134,6 +135,7 @@ def back_up(
         progress("copying the vault", 0, 1)
         backups = Backups(home.layout.vault_backups)
         store, names = own_store(home), set[bytes]()
+        note_backup_keys(home)
         vault_set = backups.make(store, target.root / "vault", now_ms, names)
         backups.copy_keys_to(target.keys)
         saved = load_copy(copy.folder, home.layout.organisation_keys)

@@ -9,28 +9,37 @@ from dataclasses import replace
 from time import time
 from typing import TypeVar
 
+import structlog
 import trio
 
 from p2pledger.chain.address_book import AddressBook
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.epochs import Epochs
+from p2pledger.client.lane_locks import hold_lane
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Links
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.node_watch import NodeWatch
+from p2pledger.client.nonces import Lane
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.account_key import SharedKey, fetch_key, key_in_folder
+from p2pledger.custodian.service.database import Tables, custodian_of, open_tables
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.network.api import Judge, JudgeReply, Question
-from p2pledger.node.home.home import Home, load_seed
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, ConfigError, P2PLedgerError, PeerFault, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.storage.address_book import update_address_book
 
 R = TypeVar("R")
 JUDGE_S_MAX = 10.0
+FOLLOW_EVERY_S = 0.5
+_AFTER_FAILURE_S = 60.0
+
+log = structlog.get_logger()
 
 
 class OwnNode:
@@ -41,7 +50,9 @@ class OwnNode:
     ) -> None:
         """`where` returns the node's current address, because a restarted node may use another port."""
         self.home, self.where, self.account, self._now_s = home, where, account, now_s
-        self._epochs = Epochs(home.founding, home.layout.passages)
+        self._lane = Lane()
+        self._shared_key: SharedKey | None = None
+        self.epochs = Epochs(home.founding, home.layout.passages)
         self._nursery: trio.Nursery | None = None
         self._ledger: TrustedLedger | None = None
         self._watching = trio.CancelScope()
@@ -53,9 +64,17 @@ class OwnNode:
 
     @asynccontextmanager
     async def reached(self) -> AsyncIterator[None]:
-        """Keep the connections open for the duration of the block. Requests are only possible inside it."""
+        """Keep the connections open for the duration of the block. Requests are only possible inside it.
+
+        Meanwhile, follow rotations of the account key, and reserve nonces if other machines use it too.
+        """
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            nursery.start_soon(self._follow_account_always)
+            if self.home.config.store.url:
+                tables = open_tables(self.home, custodian_of(self.home))
+                nursery.start_soon(hold_lane, tables.locks, self._lane)
+                nursery.start_soon(self._fetch_key_always, tables)
             yield
             nursery.cancel_scope.cancel()
 
@@ -68,7 +87,7 @@ class OwnNode:
             founding = self.home.founding
             links = Links(self._nursery, founding.chain, [address, *self._others], self.account)
             patience = ClientTimeouts(silence_s=JUDGE_S_MAX)
-            self._ledger = TrustedLedger(founding, links, self.account, patience, self._now_s, self._epochs)
+            self._ledger = TrustedLedger(founding, links, self.account, patience, self._now_s, self.epochs, self._lane)
             self._watching.cancel()
             self._watching = trio.CancelScope()
             self._nursery.start_soon(_watch, NodeWatch(self._ledger, address), self._watching)
@@ -90,9 +109,26 @@ class OwnNode:
 
     def follow_account(self) -> None:
         """Reload the organisation's account key, which `keys rotate` may have replaced. Raises ConfigError."""
-        account = SigningKey(load_seed(self.home.layout.account_present))
+        own = key_in_folder(self.home)
+        account = own if self._shared_key is None else self._shared_key.instead_of(own)
         if account.public != self.account.public:
             self.account, self._ledger = account, None
+
+    async def _follow_account_always(self) -> None:
+        """Notice a rotated account key quickly, because no reader is served with the old one."""
+        while True:
+            await trio.sleep(FOLLOW_EVERY_S)
+            try:
+                self.follow_account()
+            except ConfigError as error:
+                log.warning("account_key_not_read", reason=str(error))
+                await trio.sleep(_AFTER_FAILURE_S)
+
+    async def _fetch_key_always(self, tables: Tables) -> None:
+        while True:
+            with suppress(StoreError, ConfigError):  # Both are logged elsewhere.
+                self._shared_key = await trio.to_thread.run_sync(fetch_key, self.home, tables, abandon_on_cancel=True)
+            await trio.sleep(FOLLOW_EVERY_S)
 
     async def ask(self, question: Question, kind: type[R]) -> R:
         """Send a request and return the reply. Raises Unavailable, also for a rejection or timeout, or PeerFault."""
@@ -117,7 +153,7 @@ class OwnNode:
 
     async def refresh_address_book(self) -> None:
         """Update the home's address book, in case no node runs in this home. A failure leaves it unchanged."""
-        if self._epochs.can(AddressesPublish) or self._epochs.charters.newest.epoch:
+        if self.epochs.can(AddressesPublish) or self.epochs.charters.newest.epoch:
             with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, trio.TooSlowError):
                 book, home = await fetch_address_book(self.ledger), self.home
                 await trio.to_thread.run_sync(update_address_book, home.layout.address_book, home.founding, book)

@@ -33,7 +33,6 @@ from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.state.view import StateView
 from p2pledger.store.restores import UNKNOWN_AGE, BackupMark
-from p2pledger.wallet.keyring import Custodian
 
 RESTORES = "restores"
 _COMPARED = "last comparison with the chain"
@@ -58,11 +57,6 @@ class Restore(Record, frozen=True):
     def row(self) -> dict[bytes, bytes]:
         """Encode this restore as a row of its table."""
         return {encode((self.since_ms, self.until_ms)): encode(self)}
-
-
-def custodian_of(home: Home) -> Custodian:
-    """Return the secrets of a home's organisation. Raises ConfigError."""
-    return Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
 
 
 def restores_of(tables: Tables) -> list[Restore]:
@@ -98,8 +92,9 @@ async def wait_for_fresh_state(ledger: LedgerClient, home: Home) -> int:
     """Wait until the home's state store has every transaction so far, and return its height. Raises like `compare`."""
     if not home.state.is_dir():
         raise ConfigError(
-            f"only a node's state lists the patients, and {home.state} does not exist. Start this home's node, or copy "
-            "office.db to the node's home, run 'p2pledger patient missing' there, and copy the file back"
+            f"only a node's state lists the patients, and {home.state} does not exist. Start this home's node, or run "
+            "'p2pledger patient missing' in the node's home. Without store.url, copy office.db there first, and back "
+            "afterwards"
         )
     checkpoint, deadline = await fresh_checkpoint(ledger), trio.current_time() + _CATCH_UP_S
     while (height := await trio.to_thread.run_sync(stored_height, home)) < checkpoint:

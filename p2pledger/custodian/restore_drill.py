@@ -6,8 +6,7 @@ from pathlib import Path
 
 from p2pledger.custodian.backup_checks import home_problems, load_copy, vault_problems
 from p2pledger.custodian.daemon import committed_roots
-from p2pledger.custodian.restore_comparison import custodian_of
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Tables, custodian_of
 from p2pledger.node.home.backup import prove_copy
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.resync import Progress

@@ -21,13 +21,12 @@ from p2pledger.custodian.restore_comparison import (
     RESTORES,
     Restore,
     compare_if_restored,
-    custodian_of,
     identities_of,
     is_uncompared,
     restores_of,
 )
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, open_tables
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.service.enrolment_hold import missing_patients
 from p2pledger.custodian.service.patient_index import NAMES
 from p2pledger.custodian.service.staff import TABLE as STAFF

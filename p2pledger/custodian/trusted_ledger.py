@@ -16,6 +16,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Links, Node
+from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.submission import Settled
 from p2pledger.client.timeouts import ClientTimeouts
@@ -44,9 +45,10 @@ class TrustedLedger(LedgerClient):
         patience: ClientTimeouts,
         now_s: Callable[[], float],
         epochs: Epochs | None = None,
+        lane: Lane | None = None,
     ) -> None:
         """The first of the nodes in `links` is the organisation's own."""
-        super().__init__(founding, links, account, patience, now_s, epochs)
+        super().__init__(founding, links, account, patience, now_s, epochs, lane)
         self.own = links.preferred
 
     async def ask_unverified(self, request: Question, kind: type[R]) -> R:

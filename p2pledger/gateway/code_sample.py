@@ -14,6 +14,7 @@ from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.errors import StoreError, Unavailable
 
 _TYPES = (
     *("Condition", "MedicationRequest", "Observation", "Encounter", "ServiceRequest", "Procedure", "DiagnosticReport"),
@@ -40,7 +41,12 @@ async def code_report(setup: GatewaySetup) -> list[str]:
             "overlay.test_patient to a patient with a long chart."
         ]
     missing = [f"The sample lacks these types, which the server did not list: {', '.join(unread)}"] if unread else []
-    return [*survey.report(setup.folder / LABELS), *missing]
+    try:
+        labels = setup.label_tables(setup.open_store()).labels
+        in_force = await trio.to_thread.run_sync(labels.unclassified) if setup.config.store.url else None
+    except (StoreError, Unavailable) as error:  # Rows that are added to an outdated file would make it the newest.
+        return [f"warning: the upstream server's unknown codes were NOT listed: {error}"]
+    return [*survey.report(setup.folder / LABELS, in_force), *missing]
 
 
 async def _sample(upstream: Upstream, kind: str, patient: str, survey: CodeSurvey) -> bool:

@@ -20,3 +20,8 @@ def gateway_stores(folder: Path, settings: StoreSection) -> StoreFolder:
 def store_location(folder: Path, config: GatewayConfig) -> Location:
     """Return where the gateway in `folder` has its store, which all its workers share. Raises ConfigError."""
     return gateway_stores(folder, config.store).checked().main
+
+
+def spool_location(folder: Path) -> Location:
+    """Return where the gateway in `folder` keeps what it records while its database is down."""
+    return Location(folder / "spool.db", journal="wal")

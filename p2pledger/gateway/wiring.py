@@ -46,6 +46,7 @@ from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.labels.shared_tables import SharedTables
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
@@ -73,7 +74,7 @@ from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
-from p2pledger.gateway.store import store_location
+from p2pledger.gateway.store import spool_location, store_location
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
@@ -202,6 +203,10 @@ class GatewaySetup:
         """Load the labelling policy from the gateway's folder. Raise InvalidInput if a code table is malformed."""
         return LabellingPolicy.of_folder(self.folder / LABELS)
 
+    def label_tables(self, store: Store) -> SharedTables:
+        """Return the label tables that all gateways of a store use. Raises like `labelling_policy`."""
+        return SharedTables(self.folder / LABELS, store, Store(spool_location(self.folder), store.keys))
+
     @property
     def file_space(self) -> FileSpace:
         """Where requests hold large files."""
@@ -278,7 +283,7 @@ class _Parts:
 async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
     config, store = setup.config, setup.open_store()
-    staff_keys, policy, journal = setup.staff_keys(), setup.labelling_policy(), Journal(setup.journal_folder)
+    staff_keys, policy, journal = setup.staff_keys(), setup.label_tables(store), Journal(setup.journal_folder)
     own = staff_keys.of("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
@@ -302,6 +307,8 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         parts = _Parts(
             directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
         )
+        if config.mode == "overlay":
+            await nursery.start(policy.follow)
         own_records, writes, extra_routes = _overlay(setup, parts, policy) or _vault(setup, parts)
         exports = Exports(ExportStore.configured(store, setup.folder, config), own_records, nursery, setup.now_s)
         sender = SubscriptionSender(
@@ -364,7 +371,7 @@ def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream 
 
 
 def _overlay(
-    setup: GatewaySetup, parts: _Parts, policy: LabellingPolicy
+    setup: GatewaySetup, parts: _Parts, policy: SharedTables
 ) -> tuple[OverlayReader, OverlayWriter, list[RouteGroup]] | None:
     """Return the reader, the writer and any routes for other members in overlay mode, or None in vault mode."""
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base

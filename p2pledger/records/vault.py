@@ -12,7 +12,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_commitment
 from p2pledger.primitives.crypto import BoxKey
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.batch_index import BatchIndex, IndexSettings
 from p2pledger.records.charts_file import ChartsFile
 from p2pledger.records.manifest import (
@@ -23,6 +23,7 @@ from p2pledger.records.manifest import (
     open_manifest,
     open_record,
 )
+from p2pledger.records.withheld import Withheld, WithheldFile
 from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
 Progress = Callable[[int, int], None]
@@ -41,7 +42,7 @@ class Vault:
         place: Path | ObjectStore,
         reader: BoxKey,
         notes: Path | None = None,
-        withheld: Path | None = None,
+        withheld: Path | Withheld | None = None,
         *,
         index: IndexSettings | None = None,
     ) -> None:
@@ -49,13 +50,13 @@ class Vault:
 
         `index` names the tables in which `chart` finds a patient's batches; `custodian.daemon.own_vault` uses the
         home's. `notes` is where earlier releases keep their file `charts`, which is only read. With `notes` alone, the
-        index is built in memory, and with neither, each lookup lists the store. `withheld` is a file that lists the
-        records, as BATCH/INDEX, that must not be given to any reader.
+        index is built in memory, and with neither, each lookup lists the store. `withheld` is the list of the
+        records that must not be given to any reader, or its file.
         """
         self.store: ObjectStore = DirectoryStore(place) if isinstance(place, Path) else place
         self._reader = reader
         self._notes, self._settings = notes, index or (None if notes is None else IndexSettings())
-        self.withheld_file = withheld
+        self.withheld_list = WithheldFile(withheld) if isinstance(withheld, Path) else withheld
         self.index = BatchIndex(self.store, self._pid_of, ChartsFile(notes), self._settings)
 
     def __repr__(self) -> str:
@@ -63,7 +64,7 @@ class Vault:
 
     def over(self, store: ObjectStore) -> "Vault":
         """Return a vault with the same key on another store."""
-        return Vault(store, self._reader, withheld=self.withheld_file)
+        return Vault(store, self._reader, withheld=self.withheld_list)
 
     def can_open(self, batch_id: bytes, sealed: bytes) -> bool:
         """Return whether these bytes are an intact manifest of that batch which our key can decrypt."""
@@ -94,7 +95,7 @@ class Vault:
 
     def listed(self) -> "Vault":
         """Return a vault on the same store that looks up many patients quickly, even without `notes`."""
-        return Vault(self.store, self._reader, self._notes, self.withheld_file, index=self._settings or IndexSettings())
+        return Vault(self.store, self._reader, self._notes, self.withheld_list, index=self._settings or IndexSettings())
 
     def has_batch(self, batch_id: bytes) -> bool:
         """Return whether the batch is completely stored."""
@@ -136,12 +137,7 @@ class Vault:
         """Return the records that are withheld because they are more sensitive than their labels say. Raises
         StoreError.
         """
-        try:
-            return frozenset(() if self.withheld_file is None else self.withheld_file.read_text().split())
-        except FileNotFoundError:
-            return frozenset()
-        except OSError as error:
-            raise StoreError(f"{self.withheld_file} cannot be read: {error.strerror}") from error
+        return frozenset() if self.withheld_list is None else self.withheld_list.read()
 
     def sealed_manifest(self, batch_id: bytes) -> bytes:
         """Return a manifest as stored, still encrypted. Raises Rejected(E_NOT_FOUND)."""

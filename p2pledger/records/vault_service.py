@@ -21,6 +21,7 @@ from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.records.manifest import Manifest, SealedRecord
 from p2pledger.records.openings import opening_of, portions
 from p2pledger.records.vault import Vault, names_of
+from p2pledger.store.errors import StoreUnavailable
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.objects import CorruptObject, MemoryStore
@@ -64,7 +65,7 @@ class RecordService:
                 await trio.to_thread.run_sync(self._tell, refs, error)
             if isinstance(error, Rejected) and error.code not in (Code.E_NOT_FOUND, Code.E_COMMIT_MISMATCH):
                 raise
-            if not self._replicas.holders:
+            if not self._replicas.holders or isinstance(error, StoreUnavailable):
                 raise
             return await self._from_copies(refs)
 
@@ -82,7 +83,7 @@ class RecordService:
                 manifests[ref.batch_id] = vault.manifest(ref.batch_id)
             for name in names_of(manifests[ref.batch_id].entry(ref.index)):
                 gathered.put(name, await self._replicas.get(name))
-        return vault.sealed_records(refs)
+        return await trio.to_thread.run_sync(vault.sealed_records, refs)
 
 
 async def hand_out(reader: AccountKey, question: FetchRecords, sealed: Gather, judge: Judge) -> RecordsReply:

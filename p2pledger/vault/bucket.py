@@ -127,10 +127,22 @@ class BucketStore:
     def batches(self) -> Iterator[bytes]:
         return self._names_under("manifests", BATCH_NAME_BYTES)
 
+    def read_note(self, name: str) -> bytes | None:
+        """Return a note that the machines which share the bucket have left for each other, or None."""
+        return self._read(f"{self._prefix}notes/{name}")
+
+    def write_note(self, name: str, data: bytes) -> None:
+        """Create or replace a note."""
+        with self._as_store_error():
+            self._bucket.put(f"{self._prefix}notes/{name}", data)
+
     def _read_arrival(self, number: int) -> bytes | None:
+        return self._read(self._arrival_path(number))
+
+    def _read(self, path: str) -> bytes | None:
         with self._as_store_error():
             try:
-                return bytes(self._bucket.get(self._arrival_path(number)).bytes())
+                return bytes(self._bucket.get(path).bytes())
             except FileNotFoundError:
                 return None
 

@@ -1,8 +1,8 @@
 """Store backup copies of guardian cards in a custodian's home, for patients who have lost all other copies.
 
 A guardian card neither names nor decrypts a record by itself. It does contain the patient's pids, and a capsule with
-the secrets of their old box keys. Whoever erases a patient's records is therefore told that a copy exists. Delete it by
-hand once no recovery is expected.
+the secrets of their old box keys. Whoever erases a patient's records is therefore told that a copy exists. Delete it
+once no recovery is expected.
 """
 
 import os
@@ -13,8 +13,18 @@ from p2pledger.storage.files import create_private, make_private_folder, sync_fo
 from p2pledger.wallet.guardians import GuardianCard
 
 
+def patients_at(card: GuardianCard, organisation: bytes) -> list[bytes]:
+    """Return the pids under which a custodian keeps the copy of a card. Raises InvalidInput if it must not keep it."""
+    if any(place.guardian is not None for place in card.places):
+        raise InvalidInput("this card is a guardian's own; give the custodian the file copy.card instead")
+    own: list[bytes] = [place.pid for place in card.places if place.organisation == organisation]
+    if not own:
+        raise InvalidInput("this card does not cover any patient of this custodian")
+    return own
+
+
 class GuardianCards:
-    """One custodian's directory of guardian card copies."""
+    """A directory of copies, as earlier releases keep it. `custodian/guardian_copies.py` imports a home's."""
 
     def __init__(self, root: Path, organisation: bytes) -> None:
         self._root, self._organisation = root, organisation
@@ -26,11 +36,7 @@ class GuardianCards:
         Older copies are replaced. Raises InvalidInput if the card is a guardian's own, or covers no patient of this
         custodian.
         """
-        if any(place.guardian is not None for place in card.places):
-            raise InvalidInput("this card is a guardian's own; give the custodian the file copy.card instead")
-        own = [place.pid for place in card.places if place.organisation == self._organisation]
-        if not own:
-            raise InvalidInput("this card does not cover any patient of this custodian")
+        own = patients_at(card, self._organisation)
         make_private_folder(self._root)
         for pid in own:
             fresh = self._root / f"{pid.hex()}.new"

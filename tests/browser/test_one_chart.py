@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Locator, expect
 
+from p2pledger.custodian.emergency.journal import ENTRIES
+from p2pledger.custodian.service.database import tables_beside
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.demo.participants import A, B, client_of
 from p2pledger.demo.staff import CLERK, OFFICER, PATIENT_NUMBER, PRACTITIONER, tables_of
@@ -220,4 +222,4 @@ def test_a_hospital_that_is_down_is_named_and_the_note_still_opens(hospitals: Ho
     assert not re.search(r"127\.0\.0\.1|refused|Sign in again", doctor.page.inner_text("main"))
     doctor.press("Open the emergency note")
     looks(doctor, NOTE, "all-down")
-    assert len([*(hospitals.world.stage.cluster.member(A).layout.root / "emergency" / "openings").iterdir()]) == 1
+    assert tables_beside(hospitals.world.stage.cluster.member(A).layout.emergency).count(ENTRIES) == 1

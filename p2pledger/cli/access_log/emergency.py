@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, tables_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
@@ -15,7 +15,8 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.records.emergency import EmergencyCapsule, EmergencyStore
+    from p2pledger.custodian.emergency.store import EmergencyStore
+    from p2pledger.records.emergency import EmergencyCapsule
 
 
 @click.group(cls=CommandGroup)
@@ -61,7 +62,7 @@ def seal(connection: Connection, summary: Path, recipient: str, target: Path) ->
 @click.argument("file", type=FILE)
 @with_connection
 def store(connection: Connection, file: Path) -> None:
-    """Store a patient's encrypted emergency summary FILE in the home directory.
+    """Store a patient's encrypted emergency summary FILE in the custodian's database.
 
     The command first checks the patient's key on the chain.
     """
@@ -90,7 +91,7 @@ def store(connection: Connection, file: Path) -> None:
 def open_(connection: Connection, pid: bytes, reason: str) -> None:
     """Print a patient's emergency summary without contacting the ledger.
 
-    The opening is first recorded in the home directory. If the ledger is reachable, break the glass instead, with
+    The opening is first recorded in the journal. If the ledger is reachable, break the glass instead, with
     'record ask --purpose BTG'. Exits with status 4 if an earlier opening is more than a day old and has not been logged
     on the chain with 'anchor'.
     """
@@ -98,7 +99,7 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
 
     from p2pledger.cli.common.clock import now_ms
 
-    shown = _summary_store(connection).open(pid, connection.persona(), reason, now_ms())
+    shown = _summary_store_in_outages(connection).open(pid, connection.persona(), reason, now_ms())
     sys.stdout.buffer.write(shown.content)
     sys.stdout.flush()
     say(
@@ -127,33 +128,43 @@ def anchor(connection: Connection) -> None:
 def status(connection: Connection) -> None:
     """List the emergency summaries that this organisation has opened.
 
-    The list shows which openings are not logged on the chain yet.
+    The list shows which openings are not logged on the chain yet. One that was made while the database was down has
+    the id of its machine's own sequence.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
 
-    summaries, now = _summary_store(connection), now_ms()
-    waiting = {opening.number for opening in summaries.unanchored()}
+    summaries, now = _summary_store_in_outages(connection), now_ms()
     rows = [
         {
-            "opening": one.number,
-            "when": moment(one.opened_ms),
-            "pid": one.pid,
-            "anchored": one.number not in waiting,
-            "overdue": one.number in waiting and now - one.opened_ms > ANCHOR_WITHIN_MS,
+            "opening": one.opening.number,
+            "sequence": one.sequence or None,
+            "when": moment(one.opening.opened_ms),
+            "pid": one.opening.pid,
+            "anchored": one.is_anchored,
+            "overdue": not one.is_anchored and now - one.opening.opened_ms > ANCHOR_WITHIN_MS,
         }
-        for one in summaries.openings()
+        for one in summaries.listed()
     ]
-    connection.session.show_all(rows, ["opening", "when", "pid", "anchored", "overdue"])
+    sequence = ["sequence"] * any(row["sequence"] for row in rows)
+    connection.session.show_all(rows, ["opening", *sequence, "when", "pid", "anchored", "overdue"])
+    waiting = [row for row in rows if not row["anchored"]]
     say(
-        f"{counted(len(summaries.kept()), 'patient has', 'patients have')} a summary here; "
+        f"{counted(summaries.count(), 'patient has', 'patients have')} a summary here; "
         f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
     )
 
 
 def _summary_store(connection: Connection) -> "EmergencyStore":
-    from p2pledger.records.emergency import EmergencyStore
+    from p2pledger.custodian.upkeep import emergency_store
 
-    keys = connection.organisation()
-    folder = connection.session.home / "emergency"
-    return EmergencyStore(folder, connection.founding().chain, keys.organisation, keys.custodian.box)
+    return emergency_store(connection.home(), tables_of(connection), connection.epochs().can)
+
+
+def _summary_store_in_outages(connection: Connection) -> "EmergencyStore":
+    """Open the store, and see that this machine's copy of a shared database can stand in, even if no service runs."""
+    from p2pledger.custodian.upkeep import copy_keeper
+
+    if (tables := tables_of(connection)).is_shared:
+        copy_keeper(connection.home(), tables).prepare_for_command()
+    return _summary_store(connection)

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
     from p2pledger.client.organisations import AllMembers, KeyedMember, LaterMember
+    from p2pledger.custodian.ingest.label_files import LabelFiles
+    from p2pledger.custodian.service.database import Tables
     from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
@@ -69,6 +71,7 @@ class Connection:
     """Caches what is known about the chain's epochs."""
     _members: "list[AllMembers]" = field(default_factory=list, compare=False, repr=False)
     _locator: "list[NodeLocator]" = field(default_factory=list, compare=False, repr=False, kw_only=True)
+    _shared_account: list[bytes] = field(default_factory=list, compare=False, repr=False, kw_only=True)
 
     # The chain and its nodes
 
@@ -258,12 +261,23 @@ class Connection:
 
     def organisation(self) -> "OrganisationWallet":
         """Return the current keys of the organisation that owns the home. Raise ConfigError if they are missing."""
-        from p2pledger.node.home.home import load_seed
         from p2pledger.wallet.keyring import OrganisationWallet
 
         home = self.home()
         box = home.office().box
-        return OrganisationWallet.of_seeds(home.card.organisation, load_seed(home.layout.account_present), box.seed)
+        return OrganisationWallet.of_seeds(home.card.organisation, self._account_seed(home), box.seed)
+
+    def _account_seed(self, home: "Home") -> bytes:
+        """Return the home's account key, or the newer one that another machine has put into a shared database."""
+        from p2pledger.node.home.home import load_seed
+
+        if not home.config.store.url:
+            return load_seed(home.layout.account_present)
+        if not self._shared_account:
+            from p2pledger.custodian.account_key import current_account
+
+            self._shared_account.append(current_account(home).seed)
+        return self._shared_account[0]
 
     def signer_of(self, signers: "Sequence[AccountKey]") -> "SigningKey":
         """Return the key with which to sign a draft whose required keys are `signers`.
@@ -468,6 +482,9 @@ def own_node(home: "Home") -> "Node":
 
     from p2pledger.client.links import Node
 
+    if home.config.vault.own_node:
+        first, *standby = home.config.own_node
+        return Node(first.host, first.port, home.node, home.card.name, standby[0] if standby else None)
     listen = home.config.client_listen
     try:
         port = int(json.loads(home.layout.ports.read_text())["client"])
@@ -499,6 +516,22 @@ def vault_of(connection: Connection, custodian: "OrganisationWallet") -> "Vault"
     from p2pledger.custodian.daemon import own_vault
 
     return own_vault(connection.home(), custodian.custodian, progress_lines(INDEXING))
+
+
+def tables_of(connection: Connection) -> "Tables":
+    """Open the custodian's database for a command."""
+    from p2pledger.custodian.service.database import custodian_of, open_tables
+
+    home = connection.home()
+    return open_tables(home, custodian_of(home))
+
+
+def labels_of(connection: Connection) -> "LabelFiles":
+    """Open the organisation's label tables for a command."""
+    from p2pledger.custodian.ingest.label_files import LabelFiles
+
+    tables = tables_of(connection)
+    return LabelFiles(connection.home().layout.labels, tables, tables.local)
 
 
 def cosigner(connection: Connection, text: str) -> "bytes | NamedMember":

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, tables_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import DurationValue, Instant
+from p2pledger.cli.common.values import DurationValue, Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -16,8 +16,8 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 if TYPE_CHECKING:
     from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import Receipt
+    from p2pledger.custodian.guardian_copies import GuardianCopies
     from p2pledger.primitives.codec import Record
-    from p2pledger.wallet.guardian_cards import GuardianCards
     from p2pledger.wallet.guardians import GuardianAppointment, GuardianApproval, GuardianCard
     from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 
@@ -137,12 +137,39 @@ def set_(
 def store_card(connection: Connection, card: Path) -> None:
     """As a custodian, store the spare copy of a patient's guardian card (copy.card).
 
-    The patient needs it for a wallet recovery if all the guardians lose their cards.
+    The patient needs it for a wallet recovery if all the guardians lose their cards. 'spare-card' hands it out.
     """
     from p2pledger.wallet import guardians
 
-    kept = cards_in(connection).keep(read_file(guardians.GuardianCard, card, connection))
-    connection.session.show_all([{"card": path} for path in kept], ["card"])
+    organisation = connection.home().card.organisation
+    kept = cards_in(connection).keep(read_file(guardians.GuardianCard, card, connection), organisation)
+    connection.session.show_all([{"card": card.absolute(), "pid": pid} for pid in kept], ["card", "pid"])
+
+
+@guardian.command("spare-card")
+@click.argument("pid", type=Hex(16))
+@click.option("--to", "target", type=FILE, help="Write the card to this file.")
+@click.option("--delete", is_flag=True, help="Delete the stored copy.")
+@with_connection
+def spare_card(connection: Connection, pid: bytes, target: Path | None, delete: bool) -> None:
+    """As a custodian, hand out or delete the spare copy of the guardian card of patient PID.
+
+    \b
+    Example:
+      p2pledger wallet guardian spare-card $PID --to copy.card
+    """
+    from p2pledger.node.home.home import write_new
+
+    if target is None and not delete:
+        raise InvalidInput("say what to do with the card: --to FILE, --delete, or both")
+    cards = cards_in(connection)
+    if (data := cards.of(pid)) is None:
+        raise Rejected(Code.E_NOT_FOUND, f"no guardian card of patient {pid.hex()} is stored here")
+    if target is not None:
+        write_new(target, data, 0o600)
+    if delete:
+        cards.delete(pid)
+    connection.session.show({"pid": pid, "card": target, "deleted": delete})
 
 
 @guardian.command("approve")
@@ -271,11 +298,11 @@ def status(connection: Connection, card: Path | None) -> None:
 # Shared with `p2pledger wallet recovery` and `p2pledger erase`
 
 
-def cards_in(connection: Connection) -> "GuardianCards":
-    """Open the custodian's store of spare guardian cards, in its home directory."""
-    from p2pledger.wallet.guardian_cards import GuardianCards
+def cards_in(connection: Connection) -> "GuardianCopies":
+    """Open the custodian's store of spare guardian cards."""
+    from p2pledger.custodian.guardian_copies import GuardianCopies
 
-    return GuardianCards(connection.session.home / "guardian-cards", connection.home().card.organisation)
+    return GuardianCopies(tables_of(connection), connection.home().layout.guardian_cards)
 
 
 def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, GuardianStatus]]":

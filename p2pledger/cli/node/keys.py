@@ -7,11 +7,12 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.chain.genesis import Card
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
 
 PURPOSES = {
@@ -41,11 +42,15 @@ def show(session: CommandContext) -> None:
     Example:
       p2pledger keys show
     """
+    import os
+
+    from p2pledger.node.config import load_config
     from p2pledger.node.home.home import load_node_keys, load_organisation_keys, load_seed
     from p2pledger.primitives.crypto import SigningKey
 
     layout = session.layout()
-    own, node = load_organisation_keys(layout), load_node_keys(layout)
+    is_without_node = bool(load_config(layout.config, os.environ).vault.own_node)
+    own, node = load_organisation_keys(layout), session.load_home().keys if is_without_node else load_node_keys(layout)
     account = SigningKey(load_seed(layout.account_present)).public
     public = {
         "account": account,
@@ -115,11 +120,27 @@ def restore(connection: Connection, name: str) -> None:
                 f"these words belong to key {public.hex()}, but the {name} key on the member card is {expected.hex()}"
             )
         path = layout.account_now  # A backup may have an earlier rotation's key here, which the chain has retired.
+        _pass_on(connection.home(), SigningKey(seed), connection.organisation().account, "keys restore account")
         replace_file(path, seed.hex().encode() + b"\n")
     else:
         create_private(path, seed.hex().encode() + b"\n")
     session.show({"key": name, "public": public, "file": path})
     say("next: p2pledger keys check")
+
+
+def _pass_on(home: "Home", key: "SigningKey", replaced: "SigningKey", command: str) -> None:
+    """Give the machines that share the home's database a key that the chain has confirmed."""
+    from p2pledger.custodian.account_key import publish_key
+    from p2pledger.node.home.home import replace_file
+
+    try:
+        publish_key(home, key, replaced)
+    except StoreError as error:
+        replace_file(home.layout.account_now, key.seed.hex().encode() + b"\n")
+        raise Unavailable(
+            f"the chain and this home have the new key, but the other machines do not: {error}. Run '{command}' again "
+            f"when the database is back, or copy {home.layout.account_now} to them now"
+        ) from error
 
 
 def _is_current_account(connection: Connection, card: "Card", account: "SigningKey") -> bool:
@@ -200,7 +221,8 @@ def rotate(connection: Connection) -> None:
     from p2pledger.primitives.ids import AccountKey
     from p2pledger.storage.files import sync_folder
 
-    layout = connection.home().layout
+    home = connection.home()
+    layout = home.layout
     if not layout.account_next.exists():
         raise InvalidInput("there is no next key. Create one with 'keys next', and back it up")
     coming = SigningKey(load_seed(layout.account_next))
@@ -215,6 +237,7 @@ def rotate(connection: Connection) -> None:
         return (await ledger.submit(operation, cosigners=[coming])).executed.receipt.height
 
     height = None if connection.ask(coming, is_current) else connection.ask(organisation.account, work)
+    _pass_on(home, coming, organisation.account, "keys rotate")
     layout.account_next.replace(layout.account_now)
     sync_folder(layout.office)
     connection.session.show({"account": coming.public, "height": height, "file": layout.account_now})
@@ -234,8 +257,9 @@ def check(session: CommandContext) -> None:
     from p2pledger.node.home.stores import check_stores
 
     home = session.load_home()
-    require_sound_stores(home, GLANCE_S)
-    check_stores(home)
+    if not home.config.vault.own_node:
+        require_sound_stores(home, GLANCE_S)
+        check_stores(home)
     session.show(
         {
             "home": home.layout.root,

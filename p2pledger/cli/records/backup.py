@@ -46,7 +46,9 @@ def create(connection: Connection, folder: Path) -> None:
       p2pledger vault backup create --to /backup/vault
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.machines import note_backup_keys
 
+    note_backup_keys(connection.home())
     one = _backups(connection).make(_store(connection), folder, now_ms())
     connection.session.show({"set": one.set_id, "file": str(one.path), "batches": len(one.manifests)})
 

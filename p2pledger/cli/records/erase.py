@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, tables_of, vault_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
@@ -85,7 +85,8 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     async def delete() -> None:
         await prepare_order(asked, context, replicas_of(connection.home(), context.vault))
         async with open_locks(connection.home()).hold(LOCK):
-            for step in carry_out(asked, context, patient, now_ms()):
+            steps = carry_out(asked, context, patient, now_ms())
+            while step := await trio.to_thread.run_sync(next, steps, ""):  # A lost lock stops it between two steps.
                 say(f"done: {step}")
 
     trio.run(delete)
@@ -103,11 +104,10 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
         write_new(order_to, encode(sign_order(order, context.vault.store, context.chain, organisation.account)), 0o600)
         say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
     _show_report(connection, context.papers.report(erase_id))
-    card = cards_in(connection).of(asked.request.pid)
-    if card is not None:
+    if cards_in(connection).of(asked.request.pid) is not None:
         say(
-            f"a copy of this patient's guardian card is in {card}. It cannot decrypt any record; delete it when you "
-            "erase the patient's last record"
+            "you keep a copy of this patient's guardian card. It cannot decrypt any record; when you erase the "
+            f"patient's last record, run: p2pledger wallet guardian spare-card {asked.request.pid.hex()} --delete"
         )
     _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
 
@@ -304,7 +304,7 @@ def backups_of(connection: Connection) -> "Backups":
 def _erasure_files(connection: Connection) -> "ErasureFiles":
     from p2pledger.custodian.erasure import ErasureFiles
 
-    return ErasureFiles(connection.session.home / "erasures")
+    return ErasureFiles(connection.home().layout.erasures, tables_of(connection))
 
 
 def _erase_copies(connection: Connection, context: "ErasureContext", order: "EraseOrder") -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, tables_of, vault_of, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
@@ -176,7 +176,8 @@ def _decider(connection: Connection) -> "ErasureDecider":
     from p2pledger.custodian.erasure_decision import ErasureDecider
     from p2pledger.custodian.erasure_versions import ErasurePlans
 
-    vault, plans = vault_of(connection, connection.organisation()), ErasurePlans(connection.session.home / "erasures")
+    vault = vault_of(connection, connection.organisation())
+    plans = ErasurePlans(connection.home().layout.erasures, tables_of(connection))
     return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(_all_erasures, connection))
 
 

@@ -144,12 +144,12 @@ def _require_listed(options: DeskOptions, clerk: str) -> None:
     """Raise InvalidInput unless the clerk is on the staff list. An organisation that has no list can name anybody."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.restore_losses import tables_of
-    from p2pledger.custodian.service.staff_file import read_staff_file
+    from p2pledger.custodian.service.staff_file import read_staff_file, staff_files
     from p2pledger.custodian.service.staff_pushed import PushedStore
 
     home = options.connection.home()
     file = home.layout.root / home.config.vault.staff
     tables = tables_of(home)
-    has_list = file.exists() or bool(PushedStore().current(tables).entries)
+    has_list = file.exists() or staff_files(file, tables).read() or PushedStore().current(tables).entries
     if not clerk.strip() or (has_list and read_staff_file(file, tables).employee(clerk, now_ms()) is None):
         raise InvalidInput(f"--clerk {clerk!r} has no current role in {file}")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, labels_of, vault_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, ref_of
@@ -51,7 +51,6 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
       p2pledger record list
       p2pledger record list $BATCH --compartments
     """
-    from p2pledger.custodian.ingest.labelling import LabellingPolicy
     from p2pledger.records.version_history import Lineage
 
     vault = vault_of(connection, connection.organisation())
@@ -59,7 +58,7 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
     if batch is None:
         rows = [_batch_row(vault.manifest(one)) for one in vault.batches()]
         session.show_all(rows, ["batch", "pid", "records", "months", "compartments"])
-        today = list(LabellingPolicy.of_folder(connection.home().layout.labels).names)
+        today = list(labels_of(connection).policy().names)
         before = sum(row["records"] > 0 and row["judged by"] != today for row in rows)
         if before:
             say(

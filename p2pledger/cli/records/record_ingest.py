@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, labels_of, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.consents.earlier_consents import warn_about_outdated_consents
@@ -224,11 +224,10 @@ def origin_of(
     """Return the keys and labelling rules for an ingest, and the given patients as they are registered on the chain."""
     from p2pledger.custodian.ingest.commit import capsules_of, one_time_of, patient_of
     from p2pledger.custodian.ingest.context import ingest_context
-    from p2pledger.custodian.ingest.labelling import LabellingPolicy
 
     _reject_both_modes(one_time, without_release)
     custodian = connection.organisation()
-    judges = LabellingPolicy.of_folder(connection.home().layout.labels)
+    judges = labels_of(connection).policy()
 
     async def known(ledger: "LedgerClient") -> "tuple[IngestContext, dict[str, Patient]]":
         capsules = None if without_release else await (one_time_of if one_time else capsules_of)(ledger)
@@ -302,7 +301,8 @@ def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None
             f"free text. It counts as {'restricted' if taking.heirs.origin.judges.restricts_unexamined else 'normal'}; "
             "unexamined_files in labels/settings.toml decides that"
         )
-    for line in taking.survey.report(connection.home().layout.labels):
+    labels = labels_of(connection)
+    for line in taking.survey.report(labels.folder, labels.unclassified()):
         say(line)
     if taking.unchanged or taking.revised:
         say(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import Connection, labels_of, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex, MonthsValue
 from p2pledger.cli.records.record_ingest import deposit_all, locks_of, origin_of, undeposited_versions
@@ -58,7 +58,6 @@ def relabel(
       p2pledger record relabel --less-inherited --renew
     """
     from p2pledger.custodian.ingest import relabelling
-    from p2pledger.custodian.ingest.labelling import LabellingPolicy
     from p2pledger.health.records.versions import RecordSupersede
 
     knows_versions = _supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
@@ -67,14 +66,15 @@ def relabel(
             "--renew needs protocol version 2, which supports record versions. Until the chain is upgraded, use "
             "--withhold"
         )
-    vault, layout = vault_of(connection, connection.organisation()), connection.home().layout
+    vault = vault_of(connection, connection.organisation())
     find = partial(relabelling.relabelled, also_less=True) if also_less else relabelling.reinherited
-    judge = partial(find, vault, judges=LabellingPolicy.of_folder(layout.labels), tells_reasons=knows_versions)
+    judge = partial(find, vault, judges=labels_of(connection).policy(), tells_reasons=knows_versions)
     people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
     changed, may_lose = _judge_all(judge, people), also_less or less_inherited
     found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:
-        relabelling.withhold(layout.withheld, [one.ref for one in found if one.is_more_sensitive], vault.withheld())
+        assert vault.withheld_list is not None, "a home's vault has a list"
+        vault.withheld_list.add({str(one.ref) for one in found if one.is_more_sensitive} - vault.withheld())
     withheld = vault.withheld()
     _preview(connection, found, withheld)
     if unlisted := len(changed) - len(found):

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, own_node, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, own_node, tables_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.backup import backup
+from p2pledger.cli.records.vault_machines import add_machine, edited_files, machines
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16
@@ -31,7 +32,7 @@ audits.
 """
 
 
-@click.group(cls=CommandGroup, commands=[backup])
+@click.group(cls=CommandGroup, commands=[backup, add_machine, edited_files, machines])
 def vault() -> None:
     """Serve, back up, audit and repair the vault, which stores the encrypted records."""
 
@@ -49,7 +50,8 @@ def vault() -> None:
 def serve(connection: Connection, instance: str, listen: str | None, ops_listen: str | None) -> None:
     """Run the vault service.
 
-    It serves this home's vault to permitted readers, and keeps copies for other custodians. SIGTERM stops it.
+    It serves this home's vault to permitted readers, and keeps copies for other custodians. SIGTERM stops it. To run
+    it on further machines too, see 'vault add-machine'.
 
     \b
     Examples:
@@ -186,7 +188,8 @@ def audit(connection: Connection, sample: int) -> None:
       p2pledger vault audit --sample 200
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.daemon import committed_batches, note_audit, require_fresh_state
+    from p2pledger.custodian.audit_result import note_audit
+    from p2pledger.custodian.daemon import committed_batches, require_fresh_state
 
     home = connection.home()
     ours = home_vault(connection, home)
@@ -199,7 +202,7 @@ def audit(connection: Connection, sample: int) -> None:
         say("this home has no state store, so the audit cannot detect missing batches")
     unlisted = sorted(set(committed or ()).difference(ours.batches()))
     findings = _run(_replicas(connection).audit, ours.wanted(), sample, unlisted)
-    note_audit(home, findings, now_ms())
+    note_audit(tables_of(connection), findings, now_ms())
     rows = [
         {
             "holder": one.holder,

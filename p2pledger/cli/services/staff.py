@@ -16,6 +16,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.custodian.node_client import OwnNode
+    from p2pledger.custodian.upkeep import Upkeep
     from p2pledger.http.outgoing import Outgoing
     from p2pledger.portal.names import StaffName
     from p2pledger.portal.staff.organisation import Employer
@@ -157,8 +158,8 @@ def serve(
     home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
     custodians, watched = _vaults(connection, vaults), [*certificates, *_watchable(outgoing, party.base, issuer)]
     employer, vault = _employer(connection, node, people), _vault(connection)
-    upstream = None if gateway is None else PortalGateway(gateway, outgoing)
-    network = _network(connection, employer, member_gateways, outgoing)
+    upstream, upkeep = None if gateway is None else PortalGateway(gateway, outgoing), _upkeep(node, employer)
+    network = _network(connection, upkeep, member_gateways, outgoing)
     configure_logs("info", "json")
 
     async def main() -> None:
@@ -169,7 +170,7 @@ def serve(
             visitor, further = forwarded_visitor_of if proxied else None, routes.all(officers.all())
             app = portal_app(connection.founding(), nodes, names, None, visitor, further=further, sender=home.card.name)
             nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            nursery.start_soon(_keep_indexes, vault, routes.charts.prepare)
+            nursery.start_soon(_keep_current, upkeep, vault, routes.charts.prepare)
             await nursery.start(serve_portal, app, listen)
             say(f"staff: {party.base}/?staff")
             nursery.start_soon(officers.follower.follow)
@@ -185,13 +186,20 @@ def _vault(connection: Connection) -> "Vault":
     return own_vault(connection.home(), connection.organisation().custodian, patience_s=INDEXING_PATIENCE_S)
 
 
-async def _keep_indexes(vault: "Vault", index_names: Callable[[], Awaitable[None]]) -> None:
-    """Build the index of names, and keep that of batches up to date until cancelled."""
+def _upkeep(node: "OwnNode", employer: "Employer") -> "Upkeep":
+    from p2pledger.custodian.upkeep import Upkeep
+
+    return Upkeep(node.home, employer.tables, node)
+
+
+async def _keep_current(upkeep: "Upkeep", vault: "Vault", index_names: Callable[[], Awaitable[None]]) -> None:
+    """Build the index of names, and do this machine's upkeep and that of the batch index until cancelled."""
     import trio
 
     from p2pledger.custodian.index_keeper import IndexKeeper
 
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(upkeep.run)
         nursery.start_soon(index_names)
         await IndexKeeper(vault.index).run()
 
@@ -278,22 +286,17 @@ def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer
     return Employer(ledger, wallet, tables, home.layout.root / home.config.vault.staff, people)
 
 
-def _network(
-    connection: Connection, employer: "Employer", texts: Sequence[str], outgoing: "Outgoing"
-) -> "ChartNetwork":
+def _network(connection: Connection, upkeep: "Upkeep", texts: Sequence[str], outgoing: "Outgoing") -> "ChartNetwork":
     from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.staff.own_notes import OwnNotes
     from p2pledger.portal.staff.routes import ChartNetwork
-    from p2pledger.records.emergency import EmergencyStore
 
-    home, wallet = connection.home(), employer.wallet()
+    home = connection.home()
     urls = member_urls(connection, "--member-gateway", texts)
-    if wallet.organisation in urls:
+    if home.card.organisation in urls:
         raise InvalidInput("--member-gateway names your own organisation; pass your own gateway with --gateway")
-    folder = home.layout.root / "emergency"
-    store = EmergencyStore(folder, connection.founding().chain, wallet.organisation, wallet.custodian.box)
     gateways = {member: PortalGateway(url, outgoing) for member, url in urls.items()}
-    return ChartNetwork(gateways, home.config.vault.shared_systems, OwnNotes(store))
+    return ChartNetwork(gateways, home.config.vault.shared_systems, OwnNotes(upkeep.emergency))
 
 
 def member_urls(connection: Connection, option: str, texts: Sequence[str]) -> dict[bytes, str]:

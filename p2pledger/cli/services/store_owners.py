@@ -15,6 +15,7 @@ from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
 
 if TYPE_CHECKING:
+    from p2pledger.custodian.service.database import Tables
     from p2pledger.gateway.people.staff_keys import StaffKeys
 
 
@@ -55,14 +56,15 @@ class HomeOwner(StoreOwner):
     def __init__(self, home: Home) -> None:
         self._home, self.stores = home, service_stores(home)
 
-    def open(self, location: Location) -> Store:
-        from p2pledger.custodian.restore_comparison import custodian_of
-        from p2pledger.custodian.service.database import Tables
+    def open(self, location: Location) -> "Tables":
+        from p2pledger.custodian.service.database import Tables, custodian_of
 
         return Tables(location, custodian_of(self._home))
 
     def import_old_files(self, location: Location) -> None:
-        pass
+        from p2pledger.custodian.old_files import import_old_files
+
+        import_old_files(self._home, self.open(location))
 
     def require_stopped(self) -> None:
         lock = self._home.layout.vault_lock

@@ -12,7 +12,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.chart_labels import Arrival
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing, keep_and_commit
-from p2pledger.custodian.ingest.relabelling import Relabelled, withhold
+from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.health import state_keys
@@ -81,10 +81,10 @@ class HeirRelabeller:
 
     def _withhold(self, refs: Sequence[RecordRef]) -> None:
         known = self.vault.withheld()
-        if new := [ref for ref in refs if str(ref) not in known]:
-            if self.vault.withheld_file is None:
+        if new := {*map(str, refs)} - known:
+            if self.vault.withheld_list is None:
                 raise InvalidInput("earlier records must be withheld, so open the vault with a `withheld` file")
-            withhold(self.vault.withheld_file, new, known)
+            self.vault.withheld_list.add(new)
             self.withheld += len(new)
 
 

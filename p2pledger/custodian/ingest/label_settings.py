@@ -19,11 +19,10 @@ class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How a file counts if its content cannot be examined, as that of a scan cannot. It has its records' labels too."""
 
     @staticmethod
-    def of_folder(folder: Path) -> "LabelSettings":
-        """Return the folder's settings, or the defaults if it has none. Raise InvalidInput for a malformed file."""
-        path = folder / SETTINGS
+    def parse(data: bytes, path: Path) -> "LabelSettings":
+        """Return the settings in the content of the file at `path`. Raise InvalidInput if it is malformed."""
         try:
-            return msgspec.toml.decode(path.read_bytes(), type=LabelSettings) if path.exists() else LabelSettings()
-        except (msgspec.DecodeError, UnicodeDecodeError, OSError) as error:
+            return msgspec.toml.decode(data, type=LabelSettings)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             known = 'inheritance = "standard" or "wide", and unexamined_files = "normal" or "restricted"'
             raise InvalidInput(f"{path}: {error}; the settings are {known}") from error

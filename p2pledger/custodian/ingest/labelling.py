@@ -19,7 +19,7 @@ import hashlib
 import json
 import os
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,7 +45,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
-_PROGRAM = "ask"
+_PROGRAM, _INSIDE = "ask", "labels/"
+PROGRAM_FILE, _SETTINGS_FILE = _INSIDE + _PROGRAM, _INSIDE + SETTINGS
 _BYTES_MAX = 64 * 1024 * 1024
 
 
@@ -109,17 +110,24 @@ class LabellingPolicy:
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
         """Load a `labels` folder, if it exists. Raises InvalidInput for a file that is not a table or the program."""
-        paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")] if folder.is_dir() else []
-        paths += filter(Path.exists, [folder.with_name(UNCLASSIFIED)])
-        tables = [_table(path) for path in paths if path.name not in (_PROGRAM, SETTINGS)]
+        paths = {name: label_path(folder, name) for name in label_names(folder)}
+        for path in (one for one in paths.values() if not one.is_file()):
+            raise _not_a_table(path)
+        return LabellingPolicy.of_files({name: path.read_bytes() for name, path in paths.items()}, folder)
+
+    @staticmethod
+    def of_files(contents: Mapping[str, bytes], folder: Path) -> "LabellingPolicy":
+        """Like `of_folder`, for the content of its files by their `label_names`."""
+        names = sorted(contents.keys() - {PROGRAM_FILE, _SETTINGS_FILE}, key=lambda name: (name == UNCLASSIFIED, name))
+        tables = [_table(label_path(folder, name), contents[name]) for name in names]
         tables = [table for table in tables if table.codes or table.beginnings or table.terms]  # Not only `?` rows.
-        program = folder / _PROGRAM
-        if program in paths and not os.access(program, os.X_OK):
+        program = folder / _PROGRAM if PROGRAM_FILE in contents else None
+        if program is not None and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
-        settings = LabelSettings.of_folder(folder)
+        settings = LabelSettings.parse(contents.get(_SETTINGS_FILE, b""), folder / SETTINGS)
         return LabellingPolicy(
             (*tables, DEFAULT_CODES),
-            program if program in paths else None,
+            program,
             is_wide=settings.inheritance == "wide",
             restricts_unexamined=settings.unexamined_files == "restricted",
         )
@@ -221,10 +229,25 @@ def _line(item: ExtractedResource) -> bytes:
     return data.replace(b"\r", b" ").replace(b"\n", b" ") + b"\n"
 
 
-def _table(path: Path) -> CodeTable:
-    if path.suffix.lower() not in (".csv", ".json") or not path.is_file():
-        raise InvalidInput(f"{path} is not a code table: it must be a .csv file or a ValueSet like HIV.hospital.json")
-    text = text_of(path.read_bytes(), str(path), _BYTES_MAX)
+def label_names(folder: Path) -> list[str]:
+    """Return the names of the files that make up a folder's policy, such as `labels/own.csv`."""
+    inside = [path.name for path in folder.iterdir() if not path.name.startswith(".")] if folder.is_dir() else []
+    return [*(_INSIDE + name for name in sorted(inside)), *[UNCLASSIFIED] * folder.with_name(UNCLASSIFIED).exists()]
+
+
+def label_path(folder: Path, name: str) -> Path:
+    """Return the path for one of the `label_names`."""
+    return folder.with_name(name) if name == UNCLASSIFIED else folder / name.removeprefix(_INSIDE)
+
+
+def _not_a_table(path: Path) -> InvalidInput:
+    return InvalidInput(f"{path} is not a code table: it must be a .csv file or a ValueSet like HIV.hospital.json")
+
+
+def _table(path: Path, data: bytes) -> CodeTable:
+    if path.suffix.lower() not in (".csv", ".json"):
+        raise _not_a_table(path)
+    text = text_of(data, str(path), _BYTES_MAX)
     if path.suffix.lower() == ".csv":
         return read_table(text, path.name)
     return read_value_set(text, path.name, path.name.split(".")[0])

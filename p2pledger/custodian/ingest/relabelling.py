@@ -5,7 +5,6 @@ current labels. Otherwise the custodian withholds it, so that nobody can read it
 cover it. Key shares are useless to a reader without the encrypted record from the vault.
 """
 
-import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,10 +13,10 @@ from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.sensitivity import by_reason, covers, plain, restricted
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.primitives.errors import Rejected, StoreError
+from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
-from p2pledger.storage.files import make_folder, sync_folder
+from p2pledger.records.withheld import WithheldFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,17 +83,8 @@ def reinherited(vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reas
 
 
 def withhold(path: Path, refs: Sequence[RecordRef], known: frozenset[str]) -> None:
-    """Add records to the list of those that the vault does not give to any reader. Raises StoreError.
+    """Add records to the file of those that the vault does not give to any reader. Raises StoreError.
 
-    Several processes may do so at once. `known` has the records that are on the list already.
+    `known` has the records that are on the list already. Part of release 0.2.0's library; see `Vault.withheld_list`.
     """
-    lines = "\n".join(["", *sorted({*map(str, refs)} - known), ""])  # A crash may have cut off the last line.
-    try:
-        make_folder(path.parent)
-        with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab") as file:
-            file.write(lines.encode())
-            file.flush()
-            os.fsync(file.fileno())
-    except OSError as error:
-        raise StoreError(f"{path} cannot be written: {error.strerror}") from error
-    sync_folder(path.parent)
+    WithheldFile(path).add({*map(str, refs)} - known)

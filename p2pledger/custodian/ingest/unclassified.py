@@ -108,8 +108,11 @@ class CodeSurvey:
         elif subjects and len(seen) < _VARIANTS_MAX:
             seen.setdefault(name, subjects)
 
-    def report(self, folder: Path) -> list[str]:
-        """Add what is unknown to the file beside the `labels` folder, and return the lines that tell the operator."""
+    def report(self, folder: Path, in_force: bytes | None = None) -> list[str]:
+        """Add what is unknown to the file beside the `labels` folder, and return the lines that tell the operator.
+
+        `in_force` is the content that all machines use, which may be newer than this one's file.
+        """
         lines = []
         if self.coded:
             share = f"{self.unknown} of {counted(self.coded, 'code')} ({self.unknown / self.coded:.0%})"
@@ -122,7 +125,7 @@ class CodeSurvey:
         if self.codes or self.tags:
             path = folder.with_name(UNCLASSIFIED)
             try:
-                left = self._add_to(path)
+                left = self._add_to(path, in_force)
             except (OSError, StoreError, InvalidInput) as error:
                 return [*lines, f"warning: they could not be listed for you to classify: {error}"]
             lines += [f"Classify them in {path}" + f". Another {left} will be listed once you have" * bool(left)]
@@ -132,9 +135,10 @@ class CodeSurvey:
         for code, count in counts.most_common(_SHOWN_MAX):
             yield _printable(f"{count:>8}  {code.system}  {code.code}  {self._names[code]}").rstrip()
 
-    def _add_to(self, path: Path) -> int:
+    def _add_to(self, path: Path, in_force: bytes | None) -> int:
         """Append rows, keeping the organisation's own rows, columns and separator. Return how many found no room."""
-        text = text_of(path.read_bytes(), str(path), _BYTES_MAX) if path.exists() else ""
+        data = path.read_bytes() if in_force is None and path.exists() else in_force
+        text = text_of(data, str(path), _BYTES_MAX) if data else ""
         rows = [cells for _, cells in read_rows(text, path.name, COLUMNS)] if text else []
         listed = {UnknownCode(system, code) for system, code, _ in rows}
         room = max(0, _UNDECIDED_MAX - sum(label == UNDECIDED for _, _, label in rows))

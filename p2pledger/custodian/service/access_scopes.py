@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import structlog
 import trio
 
+from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.records.commitments import scope_commit
@@ -41,7 +42,15 @@ class AccessScopes:
     def _store(self, access_id: bytes, scope: AccessScope) -> None:
         key = access_id + scope_commit(scope.salt, scope.records)
         try:
-            if self.tables.get(_TABLE, key) is None:
-                self.tables.put(_TABLE, {key: encode(scope)})
+            spool.write_or_spool(self.tables, "access scopes", encode((key, encode(scope))), self._write)
         except StoreError as error:
             _log.error("store_failed", error=str(error))
+
+    def store_spooled(self) -> None:
+        """Store the scopes that were spooled while the database was down. Blocks, and raises StoreError."""
+        spool.drain(self.tables, "access scopes", self._write)
+
+    def _write(self, item: bytes) -> None:
+        key, scope = decode(tuple[bytes, bytes], item, ROW_BYTES_MAX)
+        if self.tables.get(_TABLE, key) is None:
+            self.tables.put(_TABLE, {key: scope})

@@ -4,15 +4,21 @@ Its keys are derived from the organisation's box key, so a copy of the database 
 rows. It is the file `office.db`, unless the home's `store.url` names a server.
 """
 
+import os
+from functools import cached_property
 from hashlib import blake2b
 from pathlib import Path
 
-from p2pledger.node.home.home import Home
+from p2pledger.node.home.home import Home, Layout
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.codec import encode
+from p2pledger.records import batch_rows
+from p2pledger.storage.files import make_private_folder
 from p2pledger.store.file_locks import FileLocks
 from p2pledger.store.keys import ROW_BYTES_MAX, StoreKeys
+from p2pledger.store.local_copy import CopyRules
 from p2pledger.store.locks import Locks
+from p2pledger.store.outages import CopiedStore
 from p2pledger.store.rows import Rows
 from p2pledger.store.settings import Location, Server
 from p2pledger.store.store import Store
@@ -22,22 +28,48 @@ __all__ = [
     "ROW_BYTES_MAX",
     "Rows",
     "Tables",
+    "custodian_of",
     "office_location",
     "open_locks",
     "open_stand_in",
     "open_tables",
     "server_of",
+    "tables_beside",
 ]
 
+_LEFT_OUT = frozenset(
+    {
+        *("access details", "access detail counts", "access details received", "access scopes"),
+        *("applied ADT messages", "refused ADT messages", "scim documents", "wallet copies", "wallet copy owners"),
+        *("staff searches", "staff search lists", "staff search list lengths"),
+        *("medicine events", "medicine events begun", "medicine events declared errors"),
+        *("medicine capture jobs", "medicine capture order"),
+    }
+)
+"""The large or busy tables that no read needs, and that a machine's copy of a shared database therefore lacks."""
+_RECOMPUTED = frozenset({batch_rows.BY_OWNER, batch_rows.INDEXED, batch_rows.CHECKPOINT, "cards", "proposals"})
+"""What listing a chart works out from the vault's arrival log, and from consents that the patient has since signed."""
 
-class Tables(Store):
+
+class Tables(CopiedStore):
     """A store with a custodian's keys. Open a home's with `open_tables`, which follows the home's settings."""
 
     def __init__(self, path: Path | Location, custodian: Custodian) -> None:
         """Open the store at a location, or in a file. Raises ConfigError."""
         key = blake2b(b"office", key=custodian.handle_key, digest_size=32, person=b"p2pl/office/1").digest()
         keys = StoreKeys(lambda table, name: custodian.derived(encode(("office", table, name))), key)
-        super().__init__(path if isinstance(path, Location) else Location(path, detects_restores=True), keys)
+        location = path if isinstance(path, Location) else Location(path, detects_restores=True)
+        super().__init__(location, keys, CopyRules(_LEFT_OUT, _RECOMPUTED) if location.detects_restores else None)
+
+    @cached_property
+    def local(self) -> Store:
+        """The spool: a store for what only this machine knows. Its file is created when it is first used."""
+        return Store(Location(Layout(self.location.file.parent).spool, journal="wal"), self.keys)
+
+
+def custodian_of(home: Home) -> Custodian:
+    """Return the secrets of a home's organisation. Raises ConfigError."""
+    return Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
 
 
 def server_of(home: Home) -> Server | None:
@@ -67,4 +99,19 @@ def open_locks(home: Home) -> Locks:
     """Return the locks of a home's custodian service. Only those on a server need its keys. Raises ConfigError."""
     if server_of(home) is None:
         return FileLocks(home.layout.office_tables)
-    return open_tables(home, Custodian.of_box_seed(home.card.organisation, home.office().box.seed)).locks
+    return open_tables(home, custodian_of(home)).locks
+
+
+def tables_beside(folder: Path, custodian: Custodian | None = None) -> Tables:
+    """Open the store that has replaced a folder of earlier releases, for programs that still name the folder.
+
+    That is the store of the home around the folder, or else a file in the folder. Raises ConfigError or StoreError.
+    """
+    if Layout(folder.parent).genesis.exists():
+        keys = os.environ.get("P2PLEDGER_ORGANISATION_KEYS")
+        home = Home.load(folder.parent, os.environ, organisation_keys=Path(keys) if keys else None)
+        return open_tables(home, custodian or custodian_of(home))
+    make_private_folder(folder)  # Without keys, only this protects it, as it did the files.
+    tables = Tables(Location(folder / "store.db"), custodian or Custodian.of_box_seed(bytes(16), bytes(32)))
+    tables.check()  # This creates the file, because an import removes a folder that is empty.
+    return tables

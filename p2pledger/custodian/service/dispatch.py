@@ -7,6 +7,7 @@ from typing import TypeAlias, assert_never
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_discovery import ChartDiscovery
@@ -172,15 +173,16 @@ class CustodianDispatcher:
         """Create the handlers for one organisation.
 
         `wallet` returns the organisation's current keys, and `own` has the keys of its own gateways. `labels` is the
-        directory of its code tables, and `emergency` that of its patients' emergency summaries. Partners may find
-        patients by identifiers in the `shared_systems`.
+        directory of its code tables, and `emergency` that in which earlier releases keep emergency summaries. Partners
+        may find patients by identifiers in the `shared_systems`.
         """
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
         self._people, self._cards, self._reasons = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
-        self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
+        label_files = LabelFiles(labels, tables, tables.local)
+        self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, label_files)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
         self._readers = ReaderDirectory(ledger)

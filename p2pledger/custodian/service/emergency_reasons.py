@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import decode, encode
@@ -35,9 +36,16 @@ class EmergencyReasons:
                 Code.E_COMMIT_MISMATCH,
                 f"the access statement is for access {statement.access_id.hex()}, not for this access",
             )
-        await trio.to_thread.run_sync(self._add, request.pid, statement)
+        item = encode((request.pid, statement.dump()))
+        await trio.to_thread.run_sync(spool.write_or_spool, self.tables, "emergency reasons", item, self._add)
 
-    def _add(self, pid: bytes, statement: AccessStatement) -> None:
+    def store_spooled(self) -> None:
+        """Store the statements that were spooled while the database was down. Blocks, and raises StoreError."""
+        spool.drain(self.tables, "emergency reasons", self._add)
+
+    def _add(self, item: bytes) -> None:
+        pid, text = decode(tuple[bytes, str], item, ROW_BYTES_MAX)
+        statement = AccessStatement.load(text)
         with self.tables.transaction() as rows:
             kept = [
                 one

@@ -6,7 +6,7 @@ which is made durable before the summary is decrypted, and is submitted once the
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import assert_never
 
@@ -14,11 +14,13 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff import Staff
+from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, ProofError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
-from p2pledger.records.emergency import EmergencyStore, PreparedOpening, read_capsule
+from p2pledger.records.emergency import PreparedOpening, read_capsule
 from p2pledger.vault.custodian_wire import (
     OpenSummary,
     PreparedReply,
@@ -39,6 +41,7 @@ class Summaries:
     """The handler for one organisation's emergency summaries."""
 
     folder: Path
+    """Where earlier releases keep them."""
     ledger: Callable[[], LedgerClient]
     """Returns a client of the organisation's own node that acts as the organisation."""
     wallet: OrganisationWallet
@@ -47,9 +50,12 @@ class Summaries:
 
     @cached_property
     def store(self) -> EmergencyStore:
-        """The store of emergency summaries. Raises ConfigError if its directory is not private."""
-        chain = self.ledger().founding.chain
-        return EmergencyStore(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
+        """The store of emergency summaries."""
+        ledger, keys = self.ledger(), (self.wallet.organisation, self.wallet.custodian.box)
+        has_sequences = partial(ledger.epochs.can, EmergencySequenceAnchor)
+        return EmergencyStore(
+            self.folder, ledger.founding.chain, *keys, tables=self.staff.tables, has_sequences=has_sequences
+        )
 
     async def answer(self, message: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
         """Handle a request. Raises Rejected (E_STATE for a journal entry that is out of sequence) or StoreError."""
@@ -79,7 +85,7 @@ class Summaries:
 
     def has_note(self, pid: bytes) -> bool:
         """Return whether a patient has left an emergency summary. This call blocks."""
-        return self.folder.is_dir() and self.store.made_ms(pid) is not None
+        return self.store.made_ms(pid) is not None
 
     async def keep(self, request: KeepEmergencyNote) -> None:
         """Store the emergency summary that a patient has sent. Raises Rejected(E_FORMAT) or Unavailable."""
@@ -95,7 +101,7 @@ class Summaries:
         pid = await self._patient_of(access_id, reader)
 
         def read() -> EmergencyNote:
-            made_ms = self.store.made_ms(pid) if self.folder.is_dir() else None
+            made_ms = self.store.made_ms(pid)
             return EmergencyNote() if made_ms is None else EmergencyNote(self.store.content(pid), Millis(made_ms))
 
         return await trio.to_thread.run_sync(read)
@@ -119,7 +125,4 @@ class Summaries:
 
     async def anchor(self) -> int:
         """Report to the chain the offline openings of emergency summaries that it lacks, and return their number."""
-        if not (self.folder / "openings").is_dir():
-            return 0
-        async with self.staff.tables.locks.hold("emergency openings"):
-            return await self.store.anchor(self.ledger())
+        return await self.store.anchor(self.ledger())

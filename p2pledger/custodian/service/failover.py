@@ -43,11 +43,10 @@ class FailoverReplica:
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
         self._lists, self._judge = ChartLists(ledger, self.vault, cards), RestrictedJudge(judge, ledger, cards)
-        self._updating = trio.Lock()
 
     async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
-        async with self._updating:
+        async with self._tables.locks.hold("briefings"):
             return await trio.to_thread.run_sync(self._apply_update, update)
 
     def _apply_update(self, update: Briefing) -> Answer:

@@ -7,7 +7,6 @@ earlier work and gets the same reply. Stored records that inherit from the new o
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 
 import structlog
 import trio
@@ -18,7 +17,8 @@ from p2pledger.custodian.ingest.chart_labels import Arrival, ChartLabeller, Fact
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
 from p2pledger.custodian.ingest.context import ingest_context
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
-from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
+from p2pledger.custodian.ingest.label_files import LabelFiles
+from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
 from p2pledger.custodian.ingest.seal import (
     IngestContext,
@@ -72,8 +72,7 @@ class RecordIntake:
     replicas: Replicas
     custodian: Custodian
     people: PeopleTable
-    labels: Path
-    """The directory of the organisation's code tables."""
+    labels: LabelFiles
     _slots: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
     _facts: FactCache = field(default_factory=FactCache)
 
@@ -203,7 +202,7 @@ class RecordIntake:
         capsules = await capsules_of(ledger)
         if capsules is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
-        policy = await trio.to_thread.run_sync(LabellingPolicy.of_folder, self.labels)
+        policy = await trio.to_thread.run_sync(self.labels.policy)
         return await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
 
     def _plan_batches(self, charts: Charts, patients: dict[str, Patient], context: IngestContext) -> _PlannedBatches:

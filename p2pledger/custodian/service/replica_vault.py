@@ -62,12 +62,17 @@ class CopiedVault(Vault):
 
     def locked(self, after: bytes) -> tuple[bytes, ...]:
         """Return the next batch ids after `after` whose manifests we cannot decrypt, in ascending order."""
-        unsure = (one for one in self.batches() if one > after and one not in self._unlocked)
+        later = [one for one in self.batches() if one > after]
+        if self._tables.is_shared:  # Another machine may have received a new manifest, and dropped its key.
+            self._unlocked.difference_update(set(later) - self._tables.get_many(_KEYS, later).keys())
+        unsure = (one for one in later if one not in self._unlocked)
         return tuple(islice((one for one in unsure if self._opened(one) is None), NAMES_MAX))
 
     def forget(self, batch_id: bytes) -> None:
         """Note that a batch's manifest was replaced, so that its key is tested again."""
         self._unlocked.discard(batch_id)
+        if self._tables.is_shared and self._tables.get(_KEYS, batch_id) and self._opened(batch_id) is None:
+            self._tables.delete(_KEYS, [batch_id])
 
     def manifest(self, batch_id: bytes) -> Manifest:
         """Decrypt a batch's manifest. Raises Rejected(E_UNAVAILABLE) if the copy or its key is missing."""
@@ -92,7 +97,7 @@ class CopiedVault(Vault):
                 found = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key)
                 self._unlocked.add(batch_id)
                 return found
-        self.forget(batch_id)
+        self._unlocked.discard(batch_id)
         return None
 
 

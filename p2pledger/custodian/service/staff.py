@@ -1,7 +1,6 @@
 """Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -28,6 +27,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
+from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.vault.staff_wire import StaffReport, StaffRevision
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -96,9 +96,15 @@ class Staff:
 
         If the chain is unavailable at somebody's first sign-in, the registration is deferred.
         """
+        if request.subject in self._waiting and not await self._is_deferred(request.subject):
+            self._waiting.pop(request.subject, None)  # Another service has submitted it.
         if request.subject not in self._waiting:
-            with trio.move_on_after(REGISTER_WAIT_S), suppress(Unavailable):
-                return await self._enrol_now(request)
+            with trio.move_on_after(REGISTER_WAIT_S):
+                try:
+                    return await self._enrol_now(request)
+                except Unavailable as error:
+                    if isinstance(error, StoreUnavailable):
+                        raise
         if request.draft is None:
             raise Unavailable("the chain is unavailable; try again later")
         operation, now_ms = _registration(Draft.load(request.draft), self.wallet), self.ledger().time.now_ms()
@@ -107,6 +113,9 @@ class Staff:
         self._waiting[request.subject] = request.draft
         until_ms, may_break = Millis(now_ms + _DEFERRED_RECHECK_MS), employee.emergency is not None
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
+
+    async def _is_deferred(self, subject: str) -> bool:
+        return bool(await trio.to_thread.run_sync(self.tables.get, WAITING, subject.encode()))
 
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
@@ -131,13 +140,15 @@ class Staff:
             except (Refused, Rejected) as error:  # The person is no longer listed, or the draft has expired.
                 log.warning("staff_not_entered", code=error.code.name)
             await trio.to_thread.run_sync(self.tables.put, WAITING, {subject.encode(): b""})
-            del self._waiting[subject]
+            self._waiting.pop(subject, None)
 
     async def _enrol_now(self, request: Enrol) -> EnrolledReply:
         now_ms = self.ledger().time.now_ms()
         employee = await self._employee(request.subject, now_ms)
         async with self.tables.locks.hold(TABLE, request.subject.encode()):
             known = await self._load(request.subject)
+            if self.tables.is_on_copy and self._changes_anything(request, known, employee):
+                raise StoreUnreachable("the database is down, so nobody can be registered or given another role now")
             if request.draft is not None:
                 known = await self._register(request.subject, request.draft, known)
             if known is None:
@@ -146,6 +157,12 @@ class Staff:
                 known = await self._suspend(request.subject, known, is_suspended=False)
             until_ms = await self._update_credential(request.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
+
+    def _changes_anything(self, request: Enrol, known: Enrolled | None, employee: ListedPerson) -> bool:
+        """Return whether a sign-in would change the chain in a way that the database must record."""
+        if known is None or known.is_suspended or not known.matches_list(employee):
+            return True
+        return request.draft is not None and _registration(Draft.load(request.draft), self.wallet).did != known.did
 
     async def require_emergency_staff(self, subject: str, account: AccountKey | None = None) -> AccountKey:
         """Return the key of a person who may break the glass now, matching `account` if given.

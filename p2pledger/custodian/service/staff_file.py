@@ -8,6 +8,7 @@ The file decides about everybody who has a row in it, and SCIM about everybody e
 deactivated has no access, whatever the file says.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -18,6 +19,7 @@ from typing import get_args
 import structlog
 import trio
 
+from p2pledger.custodian.operator_files import FileGroup, OperatorFiles, read_file
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_list import GATEWAY, ListedPerson, StaffList, examine_staff, list_of
 from p2pledger.custodian.service.staff_pushed import PushedStaff, PushedStore
@@ -35,6 +37,8 @@ PUSH_POLL_S = 2.0
 TABLE = "last usable staff list"
 _TEXT, _RULES, _UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
 """The rows: the list in UTF-8, staff.toml, and a time in decimal milliseconds that is empty while both are usable."""
+_LIST_FILE = "staff.csv"
+"""The name of the list among the shared files, whatever `vault.staff` calls it on one machine."""
 _PROBLEMS_SHOWN = 5
 _NOBODY = StaffList({})
 
@@ -52,8 +56,14 @@ class StaffFiles:
     @staticmethod
     def read(path: Path) -> "StaffFiles":
         """Read both files. Raises InvalidInput."""
-        rules = _read(path.with_name(RULES_FILE), CONFIG_BYTES_MAX) or b""
-        return StaffFiles(None if _rules(rules).scim.replaces_file else _read(path, LIST_BYTES_MAX), rules)
+        rules = read_file(path.with_name(RULES_FILE), CONFIG_BYTES_MAX) or b""
+        return StaffFiles(None if _rules(rules).scim.replaces_file else read_file(path, LIST_BYTES_MAX), rules)
+
+    @staticmethod
+    def of(contents: Mapping[str, bytes]) -> "StaffFiles":
+        """Take both from the copies that all machines share. Raises InvalidInput."""
+        rules = contents.get(RULES_FILE, b"")
+        return StaffFiles(None if _rules(rules).scim.replaces_file else contents.get(_LIST_FILE), rules)
 
     def examine(self, path: Path) -> StaffList:
         """Parse the list, even if it is `unusable`. Raise InvalidInput if it is missing or is not a list at all."""
@@ -62,17 +72,10 @@ class StaffFiles:
         return _NOBODY if self.data is None else _parsed(self.data, self.rules, str(path))
 
 
-def _read(path: Path, bytes_max: int) -> bytes | None:
-    try:
-        with path.open("rb") as file:
-            data = file.read(bytes_max + 1)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
-    if len(data) > bytes_max:
-        raise InvalidInput(f"{path} is longer than the limit of {bytes_max} bytes; leave out what is not needed")
-    return data
+def staff_files(path: Path, tables: Tables) -> OperatorFiles:
+    """Return the staff list at `path` and its rules, as files that several machines may share."""
+    paths = {_LIST_FILE: path, RULES_FILE: path.with_name(RULES_FILE)}
+    return OperatorFiles(tables, tables.local, FileGroup("staff list", paths.keys, paths.__getitem__))
 
 
 _rules = lru_cache(maxsize=2)(read_rules)
@@ -97,15 +100,26 @@ class StaffListReader:
         self._awaited = b""
         self._combined: tuple[StaffList, bytes, bytes, StaffList] | None = None
         """The last result of `_with_pushed`, after what it was made from."""
+        self._shared: tuple[Path, Tables, OperatorFiles] | None = None
+
+    def _files(self, path: Path, tables: Tables) -> OperatorFiles:
+        known = self._shared
+        if known is None or known[:2] != (path, tables):
+            known = self._shared = path, tables, staff_files(path, tables)
+        return known[2]
+
+    def _read(self, path: Path, tables: Tables) -> StaffFiles:
+        contents = self._files(path, tables).read()
+        return StaffFiles.read(path) if contents is None else StaffFiles.of(contents)
 
     def current(self, path: Path, tables: Tables) -> StaffList:
         """Return the staff list as it is now. Raise InvalidInput if it is unusable."""
         with self._lock:
-            files = StaffFiles.read(path)
+            files = self._read(path, tables)
             listed = self._listed(files, path, tables)
             if listed.unusable:
                 raise InvalidInput(listed.unusable)
-            if files != self._saved:
+            if files != self._saved and not tables.is_on_copy:
                 self._save(files, path, tables)
                 _report(listed)
             return self._with_pushed(listed, files.rules, self.pushed(tables))
@@ -113,7 +127,7 @@ class StaffListReader:
     def examine(self, path: Path, tables: Tables) -> StaffList:
         """Return the staff list for a report, even if it is `unusable`. Raise InvalidInput if it is not a list."""
         with self._lock:
-            files = StaffFiles.read(path)
+            files = self._read(path, tables)
             return self._with_pushed(self._listed(files, path, tables), files.rules, self.pushed(tables))
 
     def usable(self, path: Path, tables: Tables, now_ms: int) -> StaffList:
@@ -146,8 +160,11 @@ class StaffListReader:
 
     def revision(self, path: Path, tables: Tables) -> bytes:
         """Return a value that changes whenever the files or the users from SCIM change. Nothing is parsed."""
-        stamps = []
-        for file in (path, path.with_name(RULES_FILE)):
+        versions = None
+        with suppress(InvalidInput):  # Whoever uses the list next reports it.
+            versions = self._files(path, tables).in_force()
+        stamps: list[object] = [*sorted((name, one.digest) for name, one in (versions or {}).items())]
+        for file in (path, path.with_name(RULES_FILE)) if versions is None else ():
             with suppress(OSError):
                 status = file.stat()
                 stamps.append((status.st_ino, status.st_size, status.st_ctime_ns))
@@ -178,7 +195,7 @@ class StaffListReader:
     def _fallback(self, path: Path, tables: Tables, now_ms: int) -> StaffList | None:
         rows = tables.get_many(TABLE, (_TEXT, _RULES, _UNUSABLE_SINCE))
         since, rules = rows.get(_UNUSABLE_SINCE), rows.get(_RULES, b"")
-        if not since:
+        if not since and not tables.is_on_copy:
             tables.put(TABLE, {_UNUSABLE_SINCE: str(now_ms).encode()})
         if _TEXT not in rows or (since and now_ms - int(since) >= FALLBACK_MS):
             return None
@@ -199,7 +216,7 @@ class StaffListReader:
 def read_staff_file(path: Path, tables: Tables | None = None) -> StaffList:
     """Return the staff list in a file, with the users from SCIM in `tables`, and without a fallback.
 
-    Nothing is stored. Raises InvalidInput or StoreError.
+    Raises InvalidInput or StoreError.
     """
     staff = StaffFiles.read(path).examine(path) if tables is None else StaffListReader().examine(path, tables)
     if staff.unusable:

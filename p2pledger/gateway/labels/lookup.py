@@ -74,11 +74,17 @@ class Labeller:
     """Labels the records of one upstream server."""
 
     upstream: Upstream
-    policy: LabellingPolicy
+    policies: LabellingPolicy | Callable[[], LabellingPolicy]
+    """The policy, or what returns the one in force."""
     time_limit_s: float
     """How long the lookups for one answer may take."""
     listed_max: int = SHORT_LIST
     now_s: Callable[[], float] = time.time
+
+    @property
+    def policy(self) -> LabellingPolicy:
+        """The policy in force. Raises Unavailable if it is not known."""
+        return self.policies if isinstance(self.policies, LabellingPolicy) else self.policies()
 
     async def begin(self, patient: str, items: Sequence[ExtractedResource], purpose: str) -> "LabelLookup":
         """Label a patient's records by their own content, and return the lookup that can complete these labels."""

@@ -85,13 +85,13 @@ class NodeKeys:
 
 @dataclass(frozen=True, slots=True)
 class RemoteConsensusKey:
-    """A placeholder for a consensus key that a remote signer holds (`signer.at`)."""
+    """A placeholder for a consensus key that is with a remote signer (`signer.at`), or in the node's home."""
 
     public: bytes = b""
 
     def sign(self, message: bytes) -> Signature:
         """Always raise ConfigError, because the remote signer holds the consensus key."""
-        raise ConfigError("this home does not hold its consensus key: the remote signer in signer.at holds it")
+        raise ConfigError("this home does not hold its consensus key: see signer.at and vault.own_node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class Home:
         """
         layout = Layout(existing_home(root), organisation_keys)
         config = load_config(_plain(layout.config), environ, flags)
-        keys = load_node_keys(layout, config.signer)
+        keys = _keys_without_node(layout) if config.vault.own_node else load_node_keys(layout, config.signer)
         own = load_organisation_keys(layout) if organisation_keys or _has_organisation_keys(layout) else None
         founding = load_founding(layout)
         card = _own_card(layout, keys, own, founding)
@@ -181,6 +181,13 @@ class Home:
     def is_founder(self) -> bool:
         """Whether the genesis lists this node's key."""
         return any(card.node == self.node for card in self.founding.genesis.cards)
+
+    def require_node(self) -> None:
+        """Raise ConfigError if this is a folder from which only services run."""
+        if self.config.vault.own_node:
+            raise ConfigError(
+                f"{self.layout.root} has no node, because vault.own_node is set; run this in the node's home"
+            )
 
     def office(self) -> OrganisationKeys:
         """Return the organisation's keys. Raises ConfigError if they are kept elsewhere and were not loaded."""
@@ -333,6 +340,17 @@ def load_node_keys(layout: Layout, signer: SignerSection = SignerSection()) -> N
     """Load the node and consensus keys. Raises ConfigError for a missing, malformed, exposed or symlinked key."""
     _check_secret_folder(layout.keys)
     return NodeKeys(_consensus_key(layout, signer), SigningKey(load_seed(layout.key("node"))))
+
+
+def _keys_without_node(layout: Layout) -> NodeKeys:
+    """Load the node key of a folder from which only services run."""
+    _check_secret_folder(layout.keys)
+    if os.path.lexists(path := layout.key("consensus")):
+        raise ConfigError(
+            f"{path} exists, but vault.own_node says that the node runs elsewhere. In the node's home, remove the "
+            "setting. For another machine, make a folder without that key: 'p2pledger vault add-machine'"
+        )
+    return NodeKeys(RemoteConsensusKey(), SigningKey(load_seed(layout.key("node"))))
 
 
 def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:

@@ -107,8 +107,31 @@ class Layout:
         return self.root / "office.db"
 
     @property
+    def spool(self) -> Path:
+        """What this machine has logged while a shared database was down (`custodian/service/spool.py`)."""
+        return self.root / "spool.db"
+
+    @property
+    def machine_id(self) -> Path:
+        """What tells this folder from the others that share its database (`custodian/machines.py`)."""
+        return self.root / "machine-id"
+
+    @property
+    def emergency(self) -> Path:
+        """Where earlier releases keep emergency summaries. `custodian/old_files.py` imports this and the next two."""
+        return self.root / "emergency"
+
+    @property
+    def erasures(self) -> Path:
+        return self.root / "erasures"
+
+    @property
+    def guardian_cards(self) -> Path:
+        return self.root / "guardian-cards"
+
+    @property
     def withheld(self) -> Path:
-        """The list of records that turned out to be more sensitive than their committed labels say."""
+        """The withheld records, for programs of earlier releases (`custodian/withheld.py`)."""
         return self.labels / ".withheld"
 
     @property
@@ -186,7 +209,7 @@ class Layout:
 
     @property
     def vault_audit(self) -> Path:
-        """The result of the last `vault audit`."""
+        """Where earlier releases keep the result of the last `vault audit`."""
         return self.root / "vault-audit.json"
 
     @property

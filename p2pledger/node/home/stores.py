@@ -70,6 +70,7 @@ def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stor
 
 
 def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stores:
+    home.require_node()
     rules = rules_of(home)
     make_folder(home.data)
     floor = SignFloor(home.layout.sign_floor)

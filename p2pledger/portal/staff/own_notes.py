@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import trio
 
+from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.primitives.ids import Millis
-from p2pledger.records.emergency import EmergencyStore
 from p2pledger.vault.discovery_wire import EmergencyNote
 
 

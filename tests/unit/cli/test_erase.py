@@ -149,7 +149,7 @@ def test_an_erasure_ends_with_the_compacting_copy(town: Town, batch: str) -> Non
     kept = cards / f"{status(town, erasure)['pid']}.card"
     kept.touch(mode=0o600)
     done = run("erase", "run", erasure, "--compact", *town.as_organisation())
-    assert f"this patient's guardian card is in {kept}" in done.stderr and kept.exists()
+    assert f"wallet guardian spare-card {kept.stem} --delete" in done.stderr
     assert "ledger compacted" in done.stderr and "state compacted" in done.stderr
     assert all((store / "data.mdb").stat().st_size < 100_000 for store in (home.ledger, home.state))
     run("erase", "certify", erasure, *town.as_organisation())

@@ -3,6 +3,7 @@
 import json
 import shutil
 from dataclasses import dataclass
+from typing import get_args
 
 import pytest
 import trio
@@ -11,8 +12,10 @@ from msgspec.structs import replace
 from p2pledger.client import fresh
 from p2pledger.client.links import Node
 from p2pledger.custodian.daemon import VaultProcess, own_store
+from p2pledger.custodian.erasure_rows import Kind, table_of
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_losses import tables_of
+from p2pledger.custodian.service.database import tables_beside
 from p2pledger.health import state_keys
 from p2pledger.network.api import GetState
 from p2pledger.node.home.home import Home
@@ -69,7 +72,9 @@ class Hospital:
         for number, folder in enumerate(self.folders):
             shutil.rmtree(folder)
             shutil.copytree(self.town.file(f"copy-{number}"), folder)
-        shutil.rmtree(self.town.home() / "erasures")
+        tables = tables_beside(self.town.home() / "erasures")
+        for table in map(table_of, get_args(Kind)):
+            tables.delete(table, [name for name, _ in tables.all(table)])
         assert self.indices() == [0, 1]
 
     async def serve_until_rechecked(self):

@@ -148,9 +148,13 @@ def test_guardians_look_with_their_own_card(family: Town) -> None:
 def test_a_custodian_keeps_the_copy_that_is_nobodys(town: Town) -> None:
     """F-23: for who has lost every other card; a guardian's own, or one about others' patients, is not taken."""
     kept = json.loads(run("guardian", "keep", card(town, "copy"), *town.as_organisation(), "--output", "json").stdout)
-    (path,) = (town.home() / "guardian-cards").iterdir()
-    assert kept == [{"card": str(path)}] and path.read_bytes() == card(town, "copy").read_bytes()
+    (pid,), path = [row["pid"] for row in kept], town.file("spare.card")
+    run("wallet", "guardian", "spare-card", pid, "--to", path, "--delete", *town.as_organisation())
+    assert path.read_bytes() == Path(kept[0]["card"]).read_bytes() == card(town, "copy").read_bytes()
     assert path.stat().st_mode & 0o777 == 0o600
+    gone = run("wallet", "guardian", "spare-card", pid, "--delete", *town.as_organisation(), expect=6)
+    assert "no guardian card of patient" in said(gone)
+    run("guardian", "keep", card(town, "copy"), *town.as_organisation())
     run("guardian", "keep", card(town, "copy"), *town.as_organisation())  # a newer one takes its place
     own = run("guardian", "keep", card(town, "aunt"), *town.as_organisation(), expect=2)
     assert "is a guardian's own" in said(own)

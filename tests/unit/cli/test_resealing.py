@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from p2pledger import rules
 from p2pledger.cli.records import erase_request
+from p2pledger.custodian.erasure_rows import table_of
 from p2pledger.custodian.ingest import commit
+from p2pledger.custodian.service.database import tables_beside
 from p2pledger.health.records.erasure import unfinished
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Unavailable
@@ -109,7 +111,9 @@ def decision(town: Town, monkeypatch: pytest.MonkeyPatch) -> tuple[str | Path, .
 
 def assert_erased(town: Town) -> None:
     """All three versions, each by a decision."""
-    assert list((town.home() / "erasures").iterdir()) == [], "nothing says any more which records they were"
+    assert not tables_beside(town.home() / "erasures").count(table_of("versions")), (
+        "nothing says any more which records they were"
+    )
     rows = json.loads(run("record", "list", *town.as_organisation(), "--output", "json").stdout)
     decisions = [one.decided for one in unfinished(town.chain.state) if one.decided]
     erased = {part.batch_id.hex() for one in decisions for part in one.terms.parts}

@@ -10,8 +10,11 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from p2pledger.cli.main import exit_status, root
+from p2pledger.custodian.audit_result import last_audit
 from p2pledger.custodian.daemon import VaultMetrics, own_store
 from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
+from p2pledger.custodian.restore_losses import tables_of
+from p2pledger.custodian.upkeep import StoreFacts
 from p2pledger.engine.ports import StateFlush
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
@@ -84,7 +87,8 @@ def test_a_list_says_what_is_named_and_what_is_missing(home: Path, prepared: Pre
 def test_an_audit_without_replicas_looks_at_our_own_store(home: Path, prepared: PreparedBatch) -> None:
     """F-09, F-36: a changed byte ends it with status 1 and names the object; without a copy nothing mends it."""
     metrics = CollectorRegistry()
-    metrics.register(VaultMetrics(ClientCounters(), lambda: 0, Home.load(home, {}).layout.vault_audit))
+    tables = tables_of(Home.load(home, {}))
+    metrics.register(VaultMetrics(ClientCounters(), lambda: 0, lambda: StoreFacts(audit=last_audit(tables))))
     assert shows(metrics, "VaultNotAudited")
     (finding,) = types(home, "audit", "--sample", 100)
     assert (finding["asked"], finding["held"], finding["says"]) == (62, 62, "all held")

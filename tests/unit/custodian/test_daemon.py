@@ -26,6 +26,7 @@ from p2pledger.custodian.daemon import (
     replica_holder_names,
     replicas_of,
 )
+from p2pledger.custodian.upkeep import StoreFacts
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -211,7 +212,7 @@ async def test_members_keep_copies_and_readers_only_fetch(roots: list[Path]) -> 
 async def test_a_restored_service_raises_the_alert_while_it_cannot_ask_the_chain(roots: list[Path]) -> None:
     home = Home.load(roots[0], ANY)
     process, metrics = process_of(home), CollectorRegistry()
-    metrics.register(VaultMetrics(ClientCounters(), lambda: 0, home.layout.vault_audit, lambda: watcher.is_held))
+    metrics.register(VaultMetrics(ClientCounters(), lambda: 0, StoreFacts, lambda: watcher.is_held))
     watcher = process._restores
     assert not shows(metrics, "EnrolmentHeld")
     mark_as_copy(home.layout.office_tables, BackupMark(1, 1))

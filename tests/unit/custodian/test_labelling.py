@@ -136,4 +136,4 @@ def test_a_chart_is_judged_anew_with_one_look_at_each_manifest(tmp_path: Path) -
     Vault(store, CUSTODIAN.box).put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
     list(relabelled(Vault(store, CUSTODIAN.box), PATIENT.pid, LabellingPolicy()))
     own_batches(store, PATIENT.pid, [CUSTODIAN.box])
-    assert looks.count(made.operation.batch_id) == 2
+    assert looks.count(made.operation.batch_id) == 3, "one for the index, and one for each of the two readers"

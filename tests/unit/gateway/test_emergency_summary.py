@@ -7,8 +7,10 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import Code
-from p2pledger.records.emergency import EmergencyStore, seal_summary
+from p2pledger.records.emergency import seal_summary
 from tests.unit.gateway.place import Place
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
@@ -28,7 +30,8 @@ async def ward(place: Place) -> AsyncIterator[Place]:
 
 def shelf(place: Place) -> EmergencyStore:
     setup = place.organisation
-    return EmergencyStore(place.folder / "emergency", place.chain.chain, setup.organisation, setup.custodian.box)
+    tables, keys = Tables(place.home.layout.office_tables, setup.custodian), (setup.organisation, setup.custodian.box)
+    return EmergencyStore(place.folder / "emergency", place.chain.chain, *keys, tables=tables)
 
 
 async def summary(place: Place, patient: str = "ann", who: str = "dr-weber") -> httpx2.Response:

@@ -40,7 +40,7 @@ def test_pages_give_settings_with_their_defaults():
 @pytest.mark.parametrize("name", ["dashboards/node.json", "alerts/p2pledger.yml"])
 def test_dashboards_and_alerts_use_metrics_that_exist(name, tmp_path):
     """A renamed metric must be renamed there too. tests/unit/gateway/test_alerts.py checks the gateway's."""
-    vault = VaultMetrics(ClientCounters(), lambda: 0, tmp_path / "no audit")
+    vault = VaultMetrics(ClientCounters(), lambda: 0)
     families = (*make_metrics().registry.collect(), *vault.collect())
     exported = {sample.name for family in families for sample in family.samples}
     exported |= {"p2pledger_node_info"}

@@ -1,6 +1,5 @@
 """F-17: a house's shelf of emergency capsules: an entry is durable before anything is shown, and is anchored."""
 
-import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -8,11 +7,16 @@ from pathlib import Path
 import pytest
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.emergency.journal import ENTRIES, SEQUENCES, Progress
+from p2pledger.custodian.emergency.old_folder import CAPSULES
+from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.service.database import Tables
 from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, sha256
-from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
-from p2pledger.records.emergency import EmergencyStore, read_capsule, seal_summary
-from p2pledger.wallet.keyring import PersonKeys
+from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, StoreError
+from p2pledger.records.emergency import read_capsule, seal_summary
+from p2pledger.wallet.keyring import Custodian, PersonKeys
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import id16, key
@@ -32,13 +36,17 @@ def chain() -> Chain:
 
 
 @pytest.fixture
-def shelf(chain: Chain, tmp_path: Path) -> EmergencyStore:
+def shelf(each_database, chain: Chain, tmp_path: Path) -> EmergencyStore:
     tmp_path.chmod(0o700)
     return shelf_in(chain, tmp_path)
 
 
+def tables_in(folder: Path) -> Tables:
+    return Tables(folder / "office.db", Custodian.of_box_seed(id16("Tal"), HOUSE.seed))
+
+
 def shelf_in(chain: Chain, folder: Path) -> EmergencyStore:
-    return EmergencyStore(folder / "emergency", chain.chain, id16("Tal"), HOUSE)
+    return EmergencyStore(folder / "emergency", chain.chain, id16("Tal"), HOUSE, tables=tables_in(folder))
 
 
 def capsule(chain: Chain, made_ms: int = 1, content: bytes = SUMMARY, owner: PersonKeys = OWNER) -> bytes:
@@ -71,22 +79,23 @@ async def test_a_summary_opens_without_any_node_and_is_anchored_later(chain: Cha
     assert {line.purpose for line in chain.log()} == {"BTG"}
 
 
-async def test_the_entry_is_there_before_anything_is_shown(chain: Chain, shelf: EmergencyStore, tmp_path: Path) -> None:
+async def test_the_entry_is_there_before_anything_is_shown(chain, shelf, tmp_path, monkeypatch) -> None:
     """A capsule that does not open at the last step has been written down all the same; without the entry, nothing."""
     await kept(chain, shelf)
-    path = tmp_path / "emergency" / "capsules" / PID.hex()
-    data = path.read_bytes()
-    path.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+    tables = tables_in(tmp_path)
+    data = tables.get(CAPSULES, PID)
+    tables.put(CAPSULES, {PID: data[:-1] + bytes([data[-1] ^ 1])})
     with pytest.raises(InvalidInput):
         shelf.open(PID, READER, "reason", chain.now_ms)
     assert len(shelf.openings()) == 1
-    path.write_bytes(data)
-    (entry,) = (tmp_path / "emergency" / "openings").iterdir()
-    assert stat.S_IMODE(entry.stat().st_mode) == 0o600
-    (tmp_path / "emergency" / "openings" / "00000002").mkdir()  # what comes next cannot be written
-    with pytest.raises((InvalidInput, OSError)) as refused:
+    tables.put(CAPSULES, {PID: data})
+
+    def full_disk(_):
+        raise StoreError("the disk is full")
+
+    monkeypatch.setattr(Tables, "transaction", full_disk)
+    with pytest.raises(StoreError, match="disk is full"):
         shelf.open(PID, READER, "reason", chain.now_ms)
-    assert SUMMARY not in str(refused.value).encode()
 
 
 async def test_nothing_further_opens_while_an_old_opening_is_not_anchored(chain: Chain, shelf: EmergencyStore) -> None:
@@ -105,7 +114,7 @@ async def test_a_crash_between_chain_and_note_anchors_nothing_twice(
     shelf.open(PID, READER, "no quorum", chain.now_ms)
     async with house(chain) as ledger:
         await shelf.anchor(ledger)
-        (tmp_path / "emergency" / "anchored").unlink()
+        tables_in(tmp_path).put(SEQUENCES, {b"": encode(Progress(count=1))})
         assert await shelf_in(chain, tmp_path).anchor(ledger) == 1
     assert len(chain.log()) == 1
     assert shelf.unanchored() == []
@@ -115,13 +124,15 @@ async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencySt
     await kept(chain, shelf)
     for _ in range(3):
         shelf.open(PID, READER, "no quorum", chain.now_ms)
-    folder = tmp_path / "emergency" / "openings"
-    second = (folder / "00000002").read_bytes()
-    (folder / "00000002").unlink()
+    tables, second = tables_in(tmp_path), encode((b"", 2))
+    entry = tables.get(ENTRIES, second)
+    tables.delete(ENTRIES, [second])
     with pytest.raises(InvalidInput, match="is broken at number 2"):
         shelf.openings()
-    (folder / "00000002").write_bytes(second)
-    (folder / "00000002").chmod(0o600)
+    tables.put(ENTRIES, {second: tables.get(ENTRIES, encode((b"", 3)))})
+    with pytest.raises(InvalidInput, match="is broken at number 2"):
+        shelf.openings()
+    tables.put(ENTRIES, {second: entry})
     assert len(shelf.openings()) == 3
 
 

@@ -120,7 +120,7 @@ class OfficerCalls:
         self._log = AccessLog(employer, self.follower)
         self._cases, self._complaints = Cases(self._log, vault), Complaints(employer.tables)
         self._deletions = Deletions(
-            employer, vault, ErasurePlans(root / "erasures"), partial(replica_holder_names, home)
+            employer, vault, ErasurePlans(home.layout.erasures, employer.tables), partial(replica_holder_names, home)
         )
 
     def all(self) -> dict[str, Callable[[SignedIn, Request], Awaitable[object]]]:

@@ -1,0 +1,1 @@
+"""Keep patients' emergency summaries, and the journal of those that were opened without the chain."""

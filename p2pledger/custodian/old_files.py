@@ -1,0 +1,29 @@
+"""Import all files in which earlier releases keep a custodian's state, and tidy what a moved database brings along.
+
+Each owner also imports its own files whenever it finds some, because a restored backup or a handover may bring them.
+"""
+
+from p2pledger.custodian import audit_result, erasure_rows, machines
+from p2pledger.custodian.emergency import old_folder
+from p2pledger.custodian.guardian_copies import GuardianCopies
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.withheld import WithheldRows
+from p2pledger.node.home.home import Home
+from p2pledger.records.withheld import WithheldFile
+from p2pledger.store import change_log
+
+
+def import_old_files(home: Home, tables: Tables) -> None:
+    """Move a home's old files into its store. It can be interrupted and repeated. Blocks, and raises StoreError."""
+    layout = home.layout
+    old_folder.import_folder(layout.emergency, tables)
+    erasure_rows.import_folder(layout.erasures, tables)
+    GuardianCopies(tables, layout.guardian_cards).import_folder()
+    audit_result.import_file(layout.vault_audit, tables)
+    WithheldRows(tables, WithheldFile(layout.withheld)).import_file()
+    if not tables.is_shared:
+        machines.forget_others(tables)
+        with tables.transaction() as rows:
+            change_log.discard(rows)
+    if any(len(path.name) == 32 for path in layout.vault_backups.glob("*")):
+        machines.add_backup_keeper(tables)
