@@ -70,6 +70,8 @@ FAULTS = {
         }
     ),
     "GatewayDegraded": Fault({"p2pledger_gateway_degraded": (0, 1)}),
+    "GatewayDatabaseDown": Fault({"p2pledger_gateway_store_degraded": (0, 1)}),
+    "GatewaySpoolWaiting": Fault({"p2pledger_gateway_spooled": (0, 1)}, steps=40),
     "GatewayJournalWaiting": Fault({"p2pledger_gateway_journal": (0, 1)}, steps=40),
     "GatewayAccessContradicted": Fault({"p2pledger_gateway_contradicted": (0, 1)}),
     "GatewayDetailsWaiting": Fault({"p2pledger_gateway_details_waiting": (0, 1)}, steps=40),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from bench.micro import (
     blocks,
     charts,
+    details,
     disk,
     epochs,
     headers,
@@ -30,6 +31,7 @@ BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "epochs": epochs.main,
     "intake": intake.main,
     "charts": charts.main,
+    "details": details.main,
     "vitals": vitals.main,
     "medicines": medicines.main,
 }

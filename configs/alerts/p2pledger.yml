@@ -156,6 +156,18 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The gateway gets no decisions from the chain, so it decides for its own staff and journals their accesses. Run 'p2pledger doctor'.
+      - alert: P2PLedgerGatewayDatabaseDown
+        expr: p2pledger_gateway_store_degraded == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The gateway cannot write to its database, so it records accesses in its spool. /readyz?verbose says why.
+      - alert: P2PLedgerGatewaySpoolWaiting
+        expr: p2pledger_gateway_spooled > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The gateway's spool holds {{ $value }} records of accesses that no other machine has. Keep the gateway running and keep its folder.
       - alert: P2PLedgerGatewayJournalWaiting
         expr: p2pledger_gateway_journal > 0
         for: 30m

@@ -141,6 +141,11 @@ class LedgerClient(Submitter):
         self._once: dict[bytes, tuple[Height, bytes | None]] = {}
         self._lane = lane or Lane()
 
+    @property
+    def lane(self) -> Lane:
+        """The subset of nonces that the clients of `as_account` draw from."""
+        return self._lane
+
     def as_account(self, account: SigningKey) -> "LedgerClient":
         """Return a client for another account that shares this client's connections, and is valid while they are open.
 

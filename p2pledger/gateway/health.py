@@ -1,7 +1,7 @@
 """Check whether a gateway can serve, for load balancers and `p2pledger gateway check`, and publish its metrics.
 
-A gateway stays ready without a quorum, and while the staff list is unusable: a load balancer that took every gateway
-out of service would stop patient care.
+A gateway stays ready without a quorum, without its database, and while the staff list is unusable: a load balancer
+that took every gateway out of service would stop patient care.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -17,10 +17,15 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from p2pledger.gateway.api.forwarding import Endpoint
+from p2pledger.gateway.disclosure.detail_queue import count_details
+from p2pledger.gateway.disclosure.journal import contradictions
+from p2pledger.gateway.disclosure.journal.store import count_shown
+from p2pledger.gateway.disclosure.leases.chains import count_open, count_unclosed
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_keys import GATEWAY
+from p2pledger.gateway.stores import Stores, probe
 from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.wiring import (
@@ -36,6 +41,7 @@ from p2pledger.http.client import get
 from p2pledger.http.errors import FHIR_JSON, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.store.store import Store
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.staff_wire import StaffReport
@@ -45,6 +51,7 @@ _CHART_S, _WORKER_S = 60.0, 20.0
 _NOBODY = "p2pledger-check"
 """The patient id that is searched for if no test patient is configured."""
 STAFF_CHECK = "staff list (vault.staff there)"
+DATABASE_CHECK = "database (store.url)"
 Check = Callable[[], Awaitable[object]]
 
 
@@ -56,7 +63,7 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
         "identity provider (tokens.issuer)": running.fhir.provider.discovery_document,
         "a node (ledger.nodes)": running.ledger.status,
         "custodian service (ledger.office, and vault.gateways there)": look_up,
-        "journal": partial(trio.to_thread.run_sync, running.journal.check),
+        "journal": partial(_check_journal, running.stores),
     }
     if running.upstream is not None:
         found["upstream server (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
@@ -89,6 +96,19 @@ async def _run_check(check: Check, timeout_s: float) -> str:
             return str(error.__cause__ or error) or type(error).__name__
         return "ok"
     return "no answer in time"
+
+
+async def _check_journal(stores: Stores) -> None:
+    """Check that accesses can be recorded. A database is not asked, because the spool would stand in for it."""
+    if stores.spool is None or stores.is_degraded:
+        await trio.to_thread.run_sync(probe, stores.current)
+
+
+def _database_state(stores: Stores) -> dict[str, str]:
+    """Say whether a gateway with a spool uses its database."""
+    if stores.spool is None:
+        return {}
+    return {DATABASE_CHECK: f"{stores.problem}; reads go on with spool.db" if stores.is_degraded else "ok"}
 
 
 async def _read_patient(upstream: Upstream, patient: str) -> None:
@@ -163,7 +183,9 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
             others[f"failover replica (vault.{name}stand_in)"] = partial(
                 links.ask, where, AskStandIn(organisation, nothing), AllowedReply
             )
-        found = await run_checks(running, others)
+        if (spool := running.stores.spool) is not None:
+            others["spool (spool.db)"] = partial(trio.to_thread.run_sync, probe, spool)
+        found = await run_checks(running, others) | _database_state(running.stores)
         if setup.config.outgoing.certificate:
             found["client certificate (outgoing.certificate)"] = setup.outgoing().problem(setup.now_s()) or "ok"
         if running.upstream is not None and setup.config.mode == "overlay":
@@ -202,26 +224,18 @@ def ops_app(running: RunningGateway, workers: Workers | None = None) -> Starlett
     Gauge("p2pledger_gateway_degraded", "1 while the chain gives no decisions.", registry=registry).set_function(
         lambda: float(running.decisions.is_degraded)
     )
-    Gauge("p2pledger_gateway_journal", "Journalled accesses not yet on the chain.", registry=registry).set_function(
-        lambda: float(running.journal.shown)
-    )
     Gauge(
-        "p2pledger_gateway_contradicted", "Journalled accesses that the chain has denied.", registry=registry
-    ).set_function(lambda: float(running.journal.contradicted))
-
-    Gauge(
-        "p2pledger_gateway_details_waiting", "Access details not yet stored by the vault service.", registry=registry
-    ).set_function(lambda: float(len(running.details)))
-    Gauge(
-        "p2pledger_gateway_leases_waiting", "Ended leases that could not be closed yet.", registry=registry
-    ).set_function(lambda: float(running.lease_closer.waiting))
+        "p2pledger_gateway_store_degraded", "1 while the database is down and the spool is in use.", registry=registry
+    ).set_function(lambda: float(running.stores.is_degraded))
+    if workers is None or not workers.number:  # All workers see the same store.
+        _publish_backlogs(running)
 
     async def livez(request: Request) -> Response:
         return PlainTextResponse("ok\n")
 
     async def readyz(request: Request) -> Response:
         found = await run_checks(running)
-        lines = "".join(f"{name}: {said}\n" for name, said in found.items())
+        lines = "".join(f"{name}: {said}\n" for name, said in (found | _database_state(running.stores)).items())
         is_ready = all(said == "ok" for said in found.values())
         return PlainTextResponse(
             lines if "verbose" in request.query_params else "ok\n" if is_ready else "not ready\n",
@@ -229,12 +243,36 @@ def ops_app(running: RunningGateway, workers: Workers | None = None) -> Starlett
         )
 
     async def metrics(request: Request) -> Response:
-        return PlainTextResponse(generate_latest(registry))
+        return PlainTextResponse(await trio.to_thread.run_sync(generate_latest, registry))  # It asks the store.
 
     endpoints: dict[str, Endpoint] = {"/livez": livez, "/readyz": readyz, "/metrics": metrics}
     if workers is not None:
         endpoints = {at: _across_workers(workers, one, running.check_s + _WORKER_S) for at, one in endpoints.items()}
     return Starlette(routes=[Route(at, one) for at, one in endpoints.items()])
+
+
+def _publish_backlogs(running: RunningGateway) -> None:
+    """Add the metrics that count what waits in the store and the spool. Collecting them blocks."""
+    registry, spool = running.registry, running.stores.spool
+    Gauge("p2pledger_gateway_journal", "Journalled accesses not yet on the chain.", registry=registry).set_function(
+        lambda: float(running.journal.shown)
+    )
+    Gauge(
+        "p2pledger_gateway_contradicted", "Journalled accesses that the chain has denied.", registry=registry
+    ).set_function(lambda: float(running.journal.contradicted))
+    Gauge(
+        "p2pledger_gateway_details_waiting", "Access details not yet stored by the vault service.", registry=registry
+    ).set_function(lambda: float(len(running.details)))
+    Gauge(
+        "p2pledger_gateway_leases_waiting", "Ended leases that could not be closed yet.", registry=registry
+    ).set_function(lambda: float(running.lease_closer.waiting))
+    Gauge(
+        "p2pledger_gateway_spooled", "Accesses, details and leases that only this machine has.", registry=registry
+    ).set_function(lambda: 0.0 if spool is None else float(_count_spooled(spool)))
+
+
+def _count_spooled(spool: Store) -> int:
+    return sum(count(spool) for count in (count_shown, count_details, count_open, count_unclosed, contradictions.count))
 
 
 def _across_workers(workers: Workers, endpoint: Endpoint, timeout_s: float) -> Endpoint:

@@ -4,21 +4,32 @@ Each importer can be killed at any point and run again, and does nothing once it
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
+import structlog
+import trio
+
+from p2pledger.gateway.disclosure.old_journals import import_journals
 from p2pledger.gateway.bulk_enrolment import import_enrolment_position
 from p2pledger.gateway.operations.export_store import import_exports
 from p2pledger.gateway.operations.subscription_store import import_subscriptions
 from p2pledger.gateway.people.changed_links import import_sweep_position
 from p2pledger.gateway.people.staff_keys import StaffKeys
+from p2pledger.gateway.stores import RETRY_S, Stores
+from p2pledger.primitives.errors import StoreError
+from p2pledger.store.errors import StoreUnavailable
 from p2pledger.store.store import Store
 
 _IMPORTERS: Sequence[Callable[[Path, Store, StaffKeys], None]] = (
+    import_journals,  # This comes first, because it notices an earlier release that is still running.
     lambda folder, store, _: import_subscriptions(folder, store),
     lambda folder, store, _: import_exports(folder, store),
     lambda folder, store, _: import_enrolment_position(folder, store),
     lambda folder, store, _: import_sweep_position(folder, store),
 )
+_log = structlog.get_logger()
 
 
 def import_old_files(folder: Path, store: Store, staff_keys: StaffKeys) -> None:
@@ -28,3 +39,29 @@ def import_old_files(folder: Path, store: Store, staff_keys: StaffKeys) -> None:
     """
     for importer in _IMPORTERS:
         importer(folder, store, staff_keys)
+
+
+async def import_at_start(
+    folder: Path, stores: Stores, staff_keys: StaffKeys, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Import the old files before the gateway serves, and raise StoreError if they are unusable.
+
+    If the database is down, let the gateway start, and import them once it is back.
+    """
+    work = partial(import_old_files, folder, staff_keys=staff_keys)
+    with suppress(StoreUnavailable):
+        if not stores.is_degraded:
+            await stores.run(stores.main, work)
+            task_status.started()
+            return
+    task_status.started()
+    reported = ""
+    while True:
+        await trio.sleep(RETRY_S)
+        try:
+            if not stores.is_degraded:
+                return await stores.run(stores.main, work)
+        except StoreError as error:
+            if str(error) != reported:
+                _log.error("old_files_not_imported", reason=str(error))
+            reported = str(error)

@@ -42,6 +42,7 @@ from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ReadOnly
 from p2pledger.health.consent.evaluator import Reader
@@ -183,7 +184,7 @@ async def _run_custodian(
         make_folder(folder)
         secret = blake2b(own.token.encode(), digest_size=32).digest()
         store = Store(Location(folder / "gateway.db", journal="wal"), StoreKeys.derive(secret, "gateway"), own.now_s)
-        sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
+        sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(Stores(store)), None))
         records, urls = (
             VaultReader([VaultCustodian(custodian, holder.name, "")], directory, sessions),
             BaseUrls(base, None),

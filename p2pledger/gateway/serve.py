@@ -9,6 +9,7 @@ import structlog
 import trio
 from anycorn.config import Config as ServerConfig
 
+from p2pledger.client.lane_locks import hold_lane
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.gateway.api.affinity import Affinity
 from p2pledger.gateway.api.cors import CrossOrigin
@@ -18,7 +19,7 @@ from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_always
 from p2pledger.gateway.health import ops_app
-from p2pledger.gateway.old_files import import_old_files
+from p2pledger.gateway.old_files import import_at_start
 from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_gateway
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
@@ -49,11 +50,12 @@ async def run(
     """Serve until SIGTERM, and then finish the requests in progress. `task_status` gets the FHIR interface's URLs."""
     config, stopping = setup.config, trio.Event()
     async with open_gateway(setup) as running, trio.open_nursery() as nursery:
-        await trio.to_thread.run_sync(import_old_files, setup.folder, running.store, setup.staff_keys())
+        if not setup.worker:
+            await nursery.start(import_at_start, setup.folder, running.stores, setup.staff_keys())
+        if running.store.is_shared:  # A file cannot speak for the gateways on other machines, so lanes stay random.
+            nursery.start_soon(hold_lane, running.store.locks, running.ledger.lane)
         app, ops = public_app(setup, running, workers), ops_app(running, workers)
-        reports = LateReports(
-            running.directory, setup.staff_keys(), running.decisions, running.journal, config.tokens.issuer
-        )
+        reports = LateReports(running.directory, setup.staff_keys(), running.decisions, config.tokens.issuer)
         nursery.start_soon(
             send_always, running.directory.custodian, running.ledger, running.journal, running.decisions, reports
         )
@@ -86,7 +88,7 @@ async def run(
         else:
             await workers.barrier()  # Until every port has drained, the others may still hand requests to this worker.
             await workers.run_one_at_a_time(partial(_finish, running, config))
-        _log.info("gateway_stopped", waiting=running.journal.shown)
+        _log.info("gateway_stopped", waiting=await running.journal.shown_if_known())
         nursery.cancel_scope.cancel()
 
 
@@ -98,7 +100,7 @@ async def _stop_at_sigterm(stopping: trio.Event, task_status: trio.TaskStatus[No
 
 
 async def _finish(running: RunningGateway, config: GatewayConfig) -> None:
-    """Deliver the access details and close the leases. Whatever is left is done after the next start."""
+    """Deliver the access details and close the leases. Another gateway, or the next start, does what is left."""
     with trio.move_on_after(_STOP_S), suppress(P2PLedgerError):
         await running.details.send()
     with trio.move_on_after(config.limits.decision_s), suppress(P2PLedgerError, trio.TooSlowError):

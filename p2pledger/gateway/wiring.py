@@ -1,7 +1,7 @@
 """Build a gateway's parts from its folder and settings, and connect them. `serve` runs them."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -30,8 +30,9 @@ from p2pledger.gateway.api.subscription import SubscriptionHandler
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
 from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.disclosure.coalescing import SharedAccesses
-from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, SIGNED_FOR_S, Decisions
+from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
 from p2pledger.gateway.disclosure.leases.keeper import LeaseKeeper
@@ -75,6 +76,7 @@ from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.store import spool_location, store_location
+from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
@@ -134,14 +136,14 @@ class GatewaySetup:
     worker: int = 0
     """The number of this process among those that share the gateway's folder."""
 
-    @property
-    def journal_folder(self) -> Path:
-        """The folder for this process's journal, access details and leases."""
-        return self.folder / (f"journal-{self.worker}" if self.worker else "journal")
-
     def open_store(self) -> Store:
         """Open the gateway's store. Raises ConfigError."""
         return Store(store_location(self.folder, self.config), self.staff_keys().store_keys(), self.now_s)
+
+    def open_stores(self) -> Stores:
+        """Open the store with its spool. A spool from before `store.url` was removed is still drained."""
+        main, spool = self.open_store(), spool_location(self.folder)
+        return Stores(main, Store(spool, main.keys, self.now_s) if self.config.store.url or spool.exists() else None)
 
     @property
     def own_node(self) -> Node | None:
@@ -255,7 +257,11 @@ class RunningGateway:
     """Set once the gateway has tried to register its own key, which it does in the background."""
     lease_closer: LeaseCloser = field(kw_only=True)
     check_s: float = field(kw_only=True)
-    store: Store = field(kw_only=True)
+    stores: Stores = field(kw_only=True)
+
+    @property
+    def store(self) -> Store:
+        return self.stores.main
 
     @property
     def details(self) -> DetailQueue:
@@ -281,10 +287,10 @@ class _Parts:
 
 @asynccontextmanager
 async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
-    """Build all parts of a gateway and open their connections. Raises ConfigError."""
-    config, store = setup.config, setup.open_store()
-    staff_keys, policy, journal = setup.staff_keys(), setup.label_tables(store), Journal(setup.journal_folder)
-    own = staff_keys.of("", GATEWAY)
+    """Build all parts of a gateway and open their connections. Raises ConfigError or StoreError."""
+    config, stores = setup.config, setup.open_stores()
+    staff_keys, policy, journal = setup.staff_keys(), setup.label_tables(stores.main), Journal(stores)
+    own, store = staff_keys.of("", GATEWAY), stores.main
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
     async with (
@@ -293,6 +299,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         open_ledger(setup.founding, nodes, own.signing, setup.timeouts(), setup.now_s, epochs=epochs) as ledger,
         trio.open_nursery() as nursery,
     ):
+        await nursery.start(stores.watch_always)
         links = setup.vault_links(nursery)
         custodian = CachingCustodianClient(links, setup.custodian_address, setup.card.organisation)
         handles = CompartmentHandles(
@@ -300,9 +307,9 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         )
         enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
         directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
-        tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), custodian)
+        tried, details = trio.Event(), DetailQueue(stores, custodian)
         decisions, sessions, leases = _access_parts(setup, directory, journal, details)
-        closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
+        closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal, stores)
         nursery.start_soon(_register_gateway_key, directory, staff_keys, closer.keeper, tried)
         parts = _Parts(
             directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
@@ -340,10 +347,9 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
-        with closing(details):
-            yield RunningGateway(
-                *running, patient, tried, lease_closer=closer, check_s=config.limits.check_s, store=store
-            )
+        yield RunningGateway(
+            *running, patient, tried, lease_closer=closer, check_s=config.limits.check_s, stores=stores
+        )
         nursery.cancel_scope.cancel()
 
 

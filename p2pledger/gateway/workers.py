@@ -1,8 +1,8 @@
 """Run a gateway as several processes that share one port, and start and stop them together.
 
-The process that was started is the first worker, and forks the others. Each is a whole gateway with its own journal
-folder; `affinity` decides which one answers. If any worker dies, the gateway stops, so that its service manager
-restarts it and every journal is processed again.
+The process that was started is the first worker, and forks the others. Each is a whole gateway, and all use one
+store; `affinity` decides which one answers. If any worker dies, the gateway stops, so that its service manager
+restarts it.
 """
 
 import os
@@ -17,9 +17,6 @@ import structlog
 import trio
 
 from p2pledger.gateway.api.forwarding import Forwarding
-from p2pledger.gateway.config import WORKERS_MAX
-from p2pledger.gateway.disclosure.detail_queue import is_drained
-from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable
@@ -79,7 +76,7 @@ class Workers:
                     stopping.set()
                 else:
                     steps.send_nowait(None)
-        if self.number:  # Free the port and the journal at once, since the gateway may already be restarting.
+        if self.number:  # Free the port and the locks at once, since the gateway may already be restarting.
             os._exit(1)
         self.has_failed |= not self._is_finishing
         stopping.set()
@@ -107,8 +104,7 @@ class _Shared:
 
 def run_workers(setup: GatewaySetup, serve: Serve) -> None:
     """Run `serve` in every worker. Call it before any thread starts. Raise ConfigError, or Unavailable if one dies."""
-    setups = [replace(setup, worker=number) for number in range(WORKERS_MAX)]
-    setups = [one for one in setups if one.worker < setup.config.workers or _has_backlog(one)]
+    setups = [replace(setup, worker=number) for number in range(setup.config.workers)]
     if len(setups) == 1:
         trio.run(serve, setup, None)
         return
@@ -144,14 +140,6 @@ def _run_child(serve: Serve, setup: GatewaySetup, workers: Workers) -> NoReturn:
         _log.error("gateway_worker_failed", exc_info=error)
     finally:
         os._exit(1)
-
-
-def _has_backlog(setup: GatewaySetup) -> bool:
-    """Return whether a worker that is no longer configured must still run, because its journal is not empty."""
-    if not setup.journal_folder.exists():
-        return False
-    journal = Journal(setup.journal_folder)
-    return bool(len(journal) or journal.contradicted) or not is_drained(setup.journal_folder)
 
 
 def _bind(listen: str) -> list[socket.socket]:

@@ -7,13 +7,14 @@ an in-memory network, and runs the same tasks as a real node.
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 import trio
 
 from p2pledger.engine.events import Now
 from p2pledger.network.transport import TLS_OVER_TCP, TLS_TO_OBSERVERS, Transport
 
+T = TypeVar("T")
 DiskWork: TypeAlias = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a durable write outside the driver's task and returns when it is done. Exceptions propagate."""
 
@@ -23,7 +24,7 @@ def machine_time() -> Now:
     return Now(time.monotonic_ns() // 1_000_000, time.time_ns() // 1_000_000)
 
 
-async def in_a_thread(write: Callable[[], None]) -> None:
+async def in_a_thread(write: Callable[[], T]) -> T:
     """Run a write in a worker thread. Cancellation waits for it, so a commit finishes before the process exits.
 
     On a slow disk every vote waits for such a write. This avoids `trio.to_thread`, which costs an extra turn of the
@@ -38,7 +39,8 @@ async def in_a_thread(write: Callable[[], None]) -> None:
         await limiter.acquire()
     try:
         trio.lowlevel.start_thread_soon(write, lambda done: token.run_sync_soon(trio.lowlevel.reschedule, task, done))
-        await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
+        result: T = await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
+        return result
     finally:
         limiter.release()
 

@@ -14,7 +14,6 @@ from bench.gateway.day import Day
 from bench.gateway.hospital import Hospital
 from p2pledger.gateway.api.affinity import worker_of
 from p2pledger.gateway.config import load_config
-from p2pledger.gateway.disclosure.detail_queue import is_drained
 from p2pledger.health.access.leases import is_close
 from tests.hospital.readers import PATIENCE_S, WILL, running
 
@@ -87,12 +86,9 @@ async def test_workers_share_a_port_and_lose_nothing(tmp_path: Path) -> None:
 
         # A dead worker stops the gateway. Its lease is closed afterwards, although only one worker is left configured.
         assert await exit_status(hospital, children(hospital)[0], signal.SIGKILL) not in (0, 78)
-        (left,) = [one for one in folder.glob("journal*") if not is_drained(one)]
         hospital.gateways[0].command = [*hospital.gateways[0].command, "--set", "workers=1"]
         await hospital.start()
         with trio.fail_after(PATIENCE_S):
-            while not is_drained(left):
-                await trio.sleep(0.2)
             while (closes := sum(map(is_close, (await ledger.log(hospital.people[chart.patient].did)).lines))) < 3:
                 await trio.sleep(0.2)
         assert closes == 3, "each reader has had one lease"

@@ -1,4 +1,4 @@
-"""Whatever gateways answer during an outage reaches the patients' logs, through kills, power cuts and expiry."""
+"""Whatever gateways answer during an outage reaches the patients' logs, through kills, lost commits and expiry."""
 
 from collections import Counter
 
@@ -24,7 +24,8 @@ def test_the_log_gets_every_access(seed: int) -> None:
 @pytest.mark.slow
 def test_outages_bring_answers_from_the_journal_and_contradictions() -> None:
     """Two validators are the cheapest consortium that stalls while the hospital's own node runs."""
-    situations = ("showed from its journal", "refused from its journal", "access contradicted", "killed during a sync")
+    situations = ("showed from its journal", "refused from its journal", "access contradicted", "killed after a commit")
+    situations += ("journalled in its spool", "lost the reply to a commit")
     reached = Counter[str]()
     for seed in range(12):
         reached += run_seed(seed, 2).reached

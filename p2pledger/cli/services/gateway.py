@@ -166,6 +166,30 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     say(f"{counted(len(cards), 'consent card is', 'consent cards are')} stored")
 
 
+@gateway.command("contradicted")
+@FOLDER
+@click.option(
+    "--reviewed",
+    multiple=True,
+    metavar="ACCESS",
+    help="Remove this access from the list, after printing it. Can be repeated.",
+)
+@with_session
+def contradicted(session: CommandContext, folder: Path, reviewed: tuple[str, ...]) -> None:
+    """List the accesses that showed records which the chain then did not allow, for the privacy officer to review.
+
+    All gateways that share a database have the same list. Removing an access does not change the patient's log.
+
+    \b
+    Examples:
+      p2pledger gateway contradicted gw
+      p2pledger gateway contradicted gw --reviewed 7032676f6af1c2d3a1b2c3d4e5f60718
+    """
+    from p2pledger.cli.services.gateway_contradicted import list_or_remove
+
+    list_or_remove(session, load_gateway_setup(session, folder).open_stores(), reviewed)
+
+
 @gateway.command("start")
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
 @click.option(

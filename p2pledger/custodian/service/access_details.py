@@ -34,7 +34,7 @@ class AccessDetails:
         with self.tables.transaction() as rows:
             for one in details:
                 name = one.id + one.result.encode()
-                if rows.get(_RECEIVED, name) is None:
+                if rows.get(_RECEIVED, name) is None and not _is_outdated(rows, one):
                     count = _count(rows, one.pid)
                     rows.put(_DETAILS, {_place(one.pid, count): encode(one)})
                     rows.put(_COUNTS, {one.pid: encode(count + 1)})
@@ -59,6 +59,11 @@ class AccessDetails:
         while more := self.page(pid, len(found)).details:
             found += more
         return found
+
+
+def _is_outdated(rows: Rows, detail: AccessDetail) -> bool:
+    """Return whether a write's result has overtaken its announcement, as it can if only one was in a spool."""
+    return detail.result == "unknown" and bool(rows.get_many(_RECEIVED, [detail.id + b"done", detail.id + b"refused"]))
 
 
 def _count(rows: Rows, pid: bytes) -> int:

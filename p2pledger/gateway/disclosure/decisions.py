@@ -23,9 +23,10 @@ from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure import rounds
-from p2pledger.gateway.disclosure.journal.store import Journal, JournalledReader
+from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry, JournalledReader
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.disclosure.trail import NOT_RECORDED
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -33,13 +34,11 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.http.errors import RequestError
 from p2pledger.network.api import AccountReply, GetAccount
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import ChainId, Nonce
 from p2pledger.wallet.consents import decision_of
 
 _log = structlog.get_logger()
-SIGNED_FOR_S = 23 * 3600.0
-"""How long a signed access stays valid. The chain allows a day, but clocks differ."""
 DENIAL_EVERY_MS = 10 * 60_000
 """In a merged chart, how often a reader's denial at one source is logged. The chain limits each reader's denials, and
 one chart view makes a dozen searches, so logging all of them would soon shut the reader out of every chart.
@@ -71,23 +70,21 @@ class Decisions:
     def __init__(self, ledgers: Ledgers, journal: Journal, own: Node | None) -> None:
         """Trust the results from `own`, the organisation's node. If it is None, every result needs a proof."""
         self._ledgers, self._journal, self._own = ledgers, journal, own
-        self._resumed: set[bytes] = set()
-        """The accounts whose nonces have been advanced past those that an earlier run left in the journal."""
+        self._resumed: dict[bytes, int] = {}
+        """The lane in which each account's nonces have been advanced past those that others left in the journal."""
         self._caught_up: set[bytes] = set()
         """The accounts whose next nonce has been fetched from our node since the chain last decided an access."""
         self._denied = TTLCache[object, bool](_DENIED_MAX, _DENIED_S, trio.current_time)
         """The denials that were logged within the last minute."""
         self._deferred = LRUCache[bytes, tuple[Requester, Request]](_DEFERRED_MAX)
         """The most recently journalled denials by transaction id, kept in case they must be signed again."""
-        self.sendable: set[bytes] = set()
-        """The ids of journalled transactions whose patients are known to be enrolled on the chain."""
         self.is_degraded = False
         """Whether the chain has failed to decide in time, and journalled accesses are still waiting for it."""
 
     async def decide(
         self, requester: Requester, requests: Sequence[Request], *, may_wait: bool = True
     ) -> AccessOutcome:
-        """Have the chain decide all these requests in one block. Raise NO_LEDGER or Rejected.
+        """Have the chain decide all these requests in one block. Raise NO_LEDGER, NOT_RECORDED or Rejected.
 
         With `may_wait`, journalling them is enough if there is no quorum. That is for records that this organisation
         holds unencrypted.
@@ -145,15 +142,17 @@ class Decisions:
     async def log_denials_later(self, requester: Requester, requests: Sequence[Request]) -> None:
         """Journal denials for later submission, so that a hidden record is refused as quickly as a missing one.
 
-        The denials are on disk when this returns, unless no node can be reached to supply their nonces. Identical
+        The denials are durable when this returns, unless no node can be reached to supply their nonces. Identical
         denials are logged only once a minute, or a program that follows every link in a chart would soon be locked out.
         """
         await self._defer(requester, [one for one in requests if self._is_new(requester, one.operation)])
 
     async def journal(self, requester: Requester, request: Request, nonce: Nonce | None = None) -> None:
-        """Sign a request, by default with the next nonce, and journal it without waiting. Raises NO_LEDGER."""
+        """Sign a request, by default with the next nonce, and journal it without waiting. Raise RequestError."""
         ledger = self._ledgers.of(requester.keys.signing)
         if nonce is None:
+            self._caught_up.discard(ledger.account)  # The reader may have been working at other gateways only.
+            await self._catch_up(ledger)
             await self._write_to_journal(requester, await self._sign_all(ledger, requester, [request]), [request])
         else:
             await self._write_to_journal(requester, [await _sign_with(nonce, ledger, requester, request)], [request])
@@ -170,7 +169,7 @@ class Decisions:
     def _on_nonce_collision(self, ledger: LedgerClient) -> None:
         """Handle a nonce that was rejected because another gateway has used it, or has moved far beyond it."""
         ledger.collided()
-        self._resumed.discard(ledger.account)
+        self._resumed.pop(ledger.account, None)
 
     async def _defer(self, requester: Requester, denials: Sequence[Request]) -> None:
         try:
@@ -190,28 +189,29 @@ class Decisions:
     async def _write_to_journal(
         self, requester: Requester, signed: Sequence[bytes], requests: Sequence[Request]
     ) -> None:
+        caller = requester.caller
+        reader = None if caller is None else JournalledReader(caller.issuer, caller.subject, caller.is_service)
+        entries = [
+            JournalEntry(parse(data), one.should_allow, reader, not one.is_early and not requester.is_waiting)
+            for data, one in zip(signed, requests, strict=True)
+        ]
         try:
-            if requester.caller is not None and signed:
-                reader = JournalledReader(
-                    requester.caller.issuer, requester.caller.subject, requester.caller.is_service
-                )
-                await trio.to_thread.run_sync(self._journal.keep_reader, requester.keys.account, reader)
-            for data, request in zip(signed, requests, strict=True):
-                await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.should_allow))
-                if not request.is_early:
-                    self.sendable.add(parse(data).id)
-        except InvalidInput as error:  # The disk is full. Records that cannot be logged must not be shown.
-            raise RequestError(NO_LEDGER) from error
+            if entries:
+                await self._journal.keep(entries)
+        except StoreError as error:  # Records that cannot be logged must not be shown.
+            raise RequestError(NOT_RECORDED, str(error)) from error
 
     async def _sign_all(self, ledger: LedgerClient, requester: Requester, requests: Sequence[Request]) -> list[bytes]:
         """Sign each request with the reader's next nonce. Raise NO_LEDGER if no node can say which nonces are free."""
         try:
-            if ledger.account not in self._resumed:
-                after = await trio.to_thread.run_sync(self._journal.nonce_after, ledger.account)
+            if self._resumed.get(ledger.account) != (lane := ledger.lane.first_from(0)):
+                after = await self._journal.nonce_after(ledger.account)
                 while await ledger.next_nonce() < max(after, _AFTER_REGISTRATION):
                     pass
-                self._resumed.add(ledger.account)
+                self._resumed[ledger.account] = lane
             return [await _sign(ledger, requester, request) for request in requests]
+        except StoreError as error:  # This comes first, because a store that is down is Unavailable too.
+            raise RequestError(NOT_RECORDED, str(error)) from error
         except Unavailable as error:
             raise RequestError(NO_LEDGER) from error
 

@@ -1,174 +1,161 @@
-"""Keep access details on the gateway's disk until the custodian service has them.
+"""Keep access details in the gateway's store until the custodian service has them.
 
-A detail is synced before its answer leaves, and concurrent answers share a sync. Reading therefore goes on while the
-custodian service is down, and nothing is lost in a crash. The same sync extends the hash chains of the answer's leases.
+A detail is durable before its answer leaves, and concurrent answers share a commit. Reading therefore goes on while
+the custodian service is down, and nothing is lost in a crash.
+
+Any gateway delivers any detail. It always sends the oldest, and the custodian service ignores those that it has, so a
+patient's details in one store arrive once and in order, however many gateways send them. The spool's details go
+straight to the custodian service too.
 """
 
-import sqlite3
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from itertools import chain, compress
-from pathlib import Path
-from threading import Lock
-from typing import TypeVar
 
 import structlog
 import trio
-from nacl.exceptions import CryptoError
-from nacl.secret import SecretBox
 
+from p2pledger.audit.leases import leases_in
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.disclosure.leases.chains import SCHEMA, LeaseChains
+from p2pledger.gateway.disclosure.leases import chains
+from p2pledger.gateway.disclosure.leases.chains import DETAILS, LeaseChains
+from p2pledger.gateway.stores import Stores
 from p2pledger.http.turns import Turn
-from p2pledger.node.environment import in_a_thread
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
+from p2pledger.store.errors import LockBusy
+from p2pledger.store.queues import Batch, Item, NewItem
+from p2pledger.store.store import Store
 from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
 
-T = TypeVar("T")
-FILE = "details.db"
 SEND_EVERY_S = 1.0
+_SENDING = "sending access details"
 _log = structlog.get_logger()
 
 
 @dataclass(slots=True)
-class _Batch:
-    """The details that one sync will make durable."""
+class _Answer:
+    """The details of one answer, which are stored together or not at all."""
 
-    answers: list[Sequence[AccessDetail]] = field(default_factory=list)
-    kept: list[bool] | None = None
-    """For each answer, whether it was written. None if the sync failed."""
+    details: Sequence[AccessDetail]
+    leases: Sequence[bytes]
+    is_kept: bool = False
+    problem: str = "the request's lease is in a store that is no longer in use"
+
+
+@dataclass(frozen=True, slots=True)
+class _Message:
+    """As many of a queue's oldest details as fit in one message."""
+
+    items: Sequence[Item]
+    details: Sequence[AccessDetail]
+    is_last: bool
 
 
 class DetailQueue:
-    """The access details that one gateway has not yet delivered. All methods may raise StoreError."""
+    """The access details that the gateways have not yet delivered. All methods may raise StoreError."""
 
-    def __init__(self, folder: Path, key: bytes, custodian: CustodianClient) -> None:
-        self._path, self._box, self._custodian = folder / FILE, SecretBox(key), custodian
-        self._store: sqlite3.Connection | None = None
-        self._store_lock, self._writing, self._sending = Lock(), trio.Lock(), trio.Lock()
-        self._next, self._key = _Batch(), key
+    def __init__(self, stores: Stores, custodian: CustodianClient) -> None:
+        self.chains, self._stores, self._custodian = LeaseChains(stores), stores, custodian
+        self._writing, self._next = trio.Lock(), list[_Answer]()
 
     async def keep(self, details: Sequence[AccessDetail]) -> None:
-        """Return once the details are on disk, even if the request is cancelled meanwhile."""
-        batch, place = self._next, len(self._next.answers)
-        batch.answers.append(details)
-
-        def write() -> None:
-            batch.kept = self._insert(batch.answers)
-
+        """Return once the details are durable, even if the request is cancelled meanwhile."""
+        answer, batch = _Answer(details, [lease_id for one in details for lease_id in leases_in(one)]), self._next
+        batch.append(answer)
         with trio.CancelScope(shield=True):
             async with Turn(self._writing):
                 if batch is self._next:
-                    self._next = _Batch()
-                    await in_a_thread(write)
-        if batch.kept is None:
-            raise StoreError(f"{self._path} cannot be written")
-        if not batch.kept[place]:
-            raise StoreError("the request outlasted its lease, which is being closed")
+                    self._next = []
+                    await self._write(batch)
+        if not answer.is_kept:
+            raise StoreError(answer.problem)
 
-    async def with_chains(self, work: Callable[[LeaseChains], T]) -> T:
-        """Read or change the leases' chains in one durable transaction."""
+    async def _write(self, answers: Sequence[_Answer]) -> None:
+        """Store each answer where its leases are. One without leases goes to the spool if the database fails."""
+        for store in self._stores.usable:
+            due = [one for one in answers if not one.is_kept and self._belongs_in(store, one)]
+            try:
+                accepted = await self._stores.attempt(store, partial(_append, due)) if due else []
+                problem = "the request outlasted its lease, which is being closed"
+            except StoreError as error:
+                accepted, problem = [False] * len(due), str(error)
+            for answer, is_kept in zip(due, accepted, strict=True):
+                answer.is_kept, answer.problem = is_kept, problem
 
-        def run() -> T:
-            with self._transaction() as store:
-                return work(LeaseChains(store, self._key))
-
-        return await trio.to_thread.run_sync(run)
+    def _belongs_in(self, store: Store, answer: _Answer) -> bool:
+        return all(self.chains.store_of(lease_id) is store for lease_id in answer.leases)
 
     async def send(self) -> None:
-        """Deliver the details that are waiting now. Errors of the custodian service propagate."""
-        async with self._sending:
-            newest, rows = await trio.to_thread.run_sync(lambda: (last := self._newest(), self._oldest(last)))
-            while rows:
-                await self._custodian.keep_details(list(rows.values()))
-                await in_a_thread(partial(self._delete, max(rows)))
-                rows = {} if max(rows) == newest else await trio.to_thread.run_sync(self._oldest, newest)
+        """Deliver the details that are waiting. Errors of the custodian service propagate."""
+        for store in reversed(self._stores.usable):  # Other gateways can deliver the database's.
+            await self._send_from(store)
 
     async def send_always(self) -> None:
-        """Deliver details until cancelled. A failure is logged once, when it begins."""
+        """Deliver details until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for store in filter(None, (self._stores.main, self._stores.spool)):
+                nursery.start_soon(self._send_always_from, store)
+
+    async def _send_always_from(self, store: Store) -> None:
+        """Deliver one store's details whenever no other process does. A failure is logged once, when it begins."""
         is_failing = False
         while True:
             await trio.sleep(SEND_EVERY_S)
             try:
-                await self.send()
+                if store in self._stores.usable and await self._stores.run(store, _has_any):
+                    with suppress(LockBusy):
+                        async with store.locks.hold(_SENDING, wait_s=0):
+                            await self._send_from(store)
                 is_failing = False
             except P2PLedgerError as error:
                 if not is_failing:
                     _log.warning("access_details_not_sent", reason=str(error))
                 is_failing = True
 
+    async def _send_from(self, store: Store) -> None:
+        while (message := await self._stores.run(store, _oldest)).items:
+            await self._custodian.keep_details(message.details)
+            await self._stores.run(store, partial(_remove, message))
+            if message.is_last:
+                return
+
     def __len__(self) -> int:
-        with self._transaction() as store:
-            return int(store.execute("SELECT COUNT(*) FROM details").fetchone()[0])
-
-    def close(self) -> None:
-        with self._store_lock:
-            if self._store is not None:
-                self._store.close()
-                self._store = None
-
-    def _insert(self, answers: Sequence[Sequence[AccessDetail]]) -> list[bool]:
-        """Write the details of each answer, unless one of its leases is sealed. Return which were written."""
-        with self._transaction() as store:
-            store.execute("BEGIN IMMEDIATE")
-            chains = LeaseChains(store, self._key)
-            kept = [all(map(chains.accepts, details)) for details in answers]
-            for detail in chain.from_iterable(compress(answers, kept)):
-                store.execute("INSERT INTO details (sealed) VALUES (?)", (bytes(self._box.encrypt(encode(detail))),))
-                chains.append(detail)
-        return kept
-
-    def _newest(self) -> int:
-        with self._transaction() as store:
-            return int(store.execute("SELECT COALESCE(MAX(number), 0) FROM details").fetchone()[0])
-
-    def _oldest(self, last: int) -> dict[int, AccessDetail]:
-        """Return, by number, as many of the oldest details up to number `last` as fit in one message."""
-        found, size = dict[int, AccessDetail](), 0
-        with self._transaction() as store:
-            for number, sealed in store.execute("SELECT * FROM details WHERE number <= ? ORDER BY number", (last,)):
-                try:
-                    found[number] = decode(AccessDetail, self._box.decrypt(sealed), len(sealed))
-                except CryptoError as error:
-                    raise StoreError(f"{self._path} was changed, or was written with another staff.secret") from error
-                size += len(sealed)
-                if size >= DETAILS_BYTES:
-                    break
-        return found
-
-    def _delete(self, last: int) -> None:
-        with self._transaction() as store:
-            store.execute("DELETE FROM details WHERE number <= ?", (last,))
-
-    @contextmanager
-    def _transaction(self) -> Iterator[sqlite3.Connection]:
-        try:
-            with self._store_lock:
-                self._store = self._store or _open_database(self._path)
-                with self._store:
-                    yield self._store
-        except (sqlite3.Error, OSError) as error:
-            raise StoreError(f"{self._path}: {error}") from error
+        """Count the details that wait. This blocks."""
+        return self._stores.total(count_details)
 
 
-def is_drained(folder: Path) -> bool:
-    """Return whether a journal folder has no details to deliver and no leases to close. Raises StoreError."""
-    try:
-        with closing(_open_database(folder / FILE)) as store:
-            return store.execute("SELECT 1 FROM details UNION ALL SELECT 1 FROM leases").fetchone() is None
-    except (sqlite3.Error, OSError) as error:
-        raise StoreError(f"{folder / FILE}: {error}") from error
+def count_details(store: Store) -> int:
+    """Return how many details wait in a store."""
+    return store.queue(DETAILS).count()
 
 
-def _open_database(path: Path) -> sqlite3.Connection:
-    if not path.exists():
-        path.touch(0o600)
-    store = sqlite3.connect(path, check_same_thread=False)
-    store.execute("PRAGMA journal_mode = WAL")
-    store.execute("PRAGMA synchronous = FULL")
-    store.execute("CREATE TABLE IF NOT EXISTS details (number INTEGER PRIMARY KEY AUTOINCREMENT, sealed BLOB)")
-    store.executescript(SCHEMA)
-    return store
+def add_details(details: Sequence[AccessDetail], store: Store) -> None:
+    """Queue details whose leases have ended already."""
+    _append([_Answer(details, ())], store)
+
+
+def _append(answers: Sequence[_Answer], store: Store) -> list[bool]:
+    """Write the details of each answer, unless one of its leases is sealed. Return which were written."""
+    batches = [Batch([NewItem(encode(one), one.pid) for one in answer.details], answer.leases) for answer in answers]
+    return store.queue(DETAILS).append_batches(batches)
+
+
+def _has_any(store: Store) -> bool:
+    return bool(store.queue(DETAILS).peek(items_max=1))
+
+
+def _oldest(store: Store) -> _Message:
+    queue = store.queue(DETAILS)
+    items = queue.peek(bytes_max=DETAILS_BYTES)
+    is_last = not items or not queue.peek(after=items[-1].id, items_max=1)
+    return _Message(items, [decode(AccessDetail, one.value, len(one.value)) for one in items], is_last)
+
+
+def _remove(message: _Message, store: Store) -> None:
+    """Remove delivered details by id. Of several gateways that have sent one, only one adds it to its leases."""
+    with store.transaction() as rows:
+        removed = {one.id for one in rows.queue(DETAILS).delete(message.items)}
+        sent = zip(message.items, message.details, strict=True)
+        chains.extend(rows, [detail for item, detail in sent if item.id in removed])

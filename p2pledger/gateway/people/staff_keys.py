@@ -50,7 +50,7 @@ class StaffKeys:
         return self._derived("offer")
 
     def details_key(self) -> bytes:
-        """Return the key that encrypts access details while they wait for the custodian service."""
+        """Return the key with which release 0.3.0 encrypted the access details in `details.db`."""
         return self._derived("details")
 
     def store_keys(self) -> StoreKeys:

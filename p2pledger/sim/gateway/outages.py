@@ -1,4 +1,4 @@
-"""Take a hospital's gateways through outages of the chain, and check that the patients' logs get every access."""
+"""Take a hospital's gateways through outages of the chain and the database, and check that every access is logged."""
 
 import secrets
 from collections.abc import Callable, Iterator, Sequence
@@ -18,6 +18,7 @@ from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.checker.journal import check_logged
 from p2pledger.sim.clinic import HOUR_MS
 from p2pledger.sim.gateway import parts
+from p2pledger.sim.gateway.database import SharedDatabase
 from p2pledger.sim.gateway.process import GatewayProcess
 from p2pledger.sim.gateway.staff import GatewayHospital
 from p2pledger.sim.whole.homes import Setup
@@ -45,7 +46,9 @@ class Outages:
         self._nodes, self._hospital, self._chance = nodes, hospital, nodes.chance
         self._world = cast("World", nodes.world)
         names = [f"gateway-{number}" for number in range(self._chance.choice([1, 2]))]
-        self._gateways = [GatewayProcess(name, folder, nodes, hospital) for name in names]
+        self._database = self._chance.choice([None, SharedDatabase(folder / "database.db")])
+        self._gateways = [GatewayProcess(folder / name, nodes, hospital, self._database) for name in names]
+        self._stored = [*{store.location: store for one in self._gateways for store in one.stored}.values()]
         self._faults = trio.CancelScope()
 
     async def run(self) -> None:
@@ -59,6 +62,8 @@ class Outages:
                 async with trio.open_nursery() as faults:
                     faults.start_soon(self._stall_chain)
                     faults.start_soon(self._kill_gateways)
+                    if self._database is not None:
+                        faults.start_soon(self._disturb_database, self._database)
 
     async def _stall_chain(self) -> None:
         """Take so many nodes down that there is no quorum, again and again. The hospital's own goes last."""
@@ -85,9 +90,17 @@ class Outages:
             await trio.sleep(self._chance.uniform(1.0, 6.0))
             self._chance.choice(self._gateways).kill("at some await")
 
+    async def _disturb_database(self, database: SharedDatabase) -> None:
+        database.lost_replies = self._chance.choice([0.0, 0.1, 0.3])
+        while True:
+            await trio.sleep(self._chance.uniform(0.3, 3.0))
+            database.is_down = not database.is_down
+
     def heal(self) -> None:
         """End the faults and the reads."""
         self._faults.cancel()
+        if self._database is not None:
+            self._database.is_down, self._database.lost_replies = False, 0.0
         self._hospital.withdraws = False
         self._hospital.dismiss_locum()
         for machine in self._nodes.machines:
@@ -96,22 +109,22 @@ class Outages:
             gateway.kill_writing, gateway.has_visitors = 0.0, False
 
     async def finish(self) -> None:
-        """Cut the gateways' power, and wait until they have emptied their journals. Raises InvariantBroken."""
+        """Kill the gateways, and wait until they have emptied their journals. Raises InvariantBroken."""
         for gateway in self._gateways:
-            gateway.kill("after healing", cuts_power=True)
+            gateway.kill("after healing")
         for wait_ms in _WAITS_MS:
             self._world.pass_time(wait_ms)
             await trio.sleep(_STEP_S)
-            if all(gateway.parts is not None and not gateway.parts.waiting for gateway in self._gateways):
+            if not parts.waiting(self._stored):
                 return
-        left = sum(gateway.parts.waiting for gateway in self._gateways if gateway.parts is not None)
+        left = len(parts.waiting(self._stored))
         raise InvariantBroken(f"I19: {left} accesses are still in the journals two days after the last outage")
 
     def check(self) -> None:
         """Check the patients' logs against what the gateways have answered. Raises InvariantBroken."""
         observer = self._nodes.testimony.observer
         assert observer.health is not None
-        contradicted = [one for gateway in self._gateways for one in parts.contradicted(gateway.folder)]
+        contradicted = parts.contradicted(self._stored)
         observer.reached["gateway access contradicted"] += len(contradicted)
         asked = [one for gateway in self._gateways for one in gateway.asked]
         check_logged(asked, observer.health.accesses.decisions, contradicted)
@@ -161,6 +174,7 @@ def _without_threads_or_secrets(chance: Random) -> Iterator[None]:
 
     with (
         patch.object(trio.to_thread, "run_sync", run_sync),
+        parts.in_virtual_time(run_sync),
         patch.object(secrets, "randbelow", lambda most: chance.randrange(min(most, lanes))),
     ):
         yield

@@ -1,28 +1,33 @@
 """Assemble the gateway's journal with what it needs. This is the simulator's only module that imports the gateway."""
 
-from collections.abc import Callable, Collection, Sequence
-from pathlib import Path
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any, NamedTuple, cast
+from unittest.mock import patch
 
-from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.client.access_marks import stem_of
+import trio
+
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S, Decisions
+from p2pledger.gateway import stores as gateway_stores
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_always
-from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S, operation_of
+from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import NOT_ENROLLED
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.stores import Stores
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
-from p2pledger.health.registry import decode_operations
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
@@ -31,6 +36,7 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.state.view import StateView
+from p2pledger.store.store import Store
 from p2pledger.wallet.keyring import PersonKeys
 
 ISSUER = "https://idp.example"
@@ -72,11 +78,12 @@ class Custodian:
             raise Unavailable(f"the organisation's node did not answer: {error}") from error
 
 
-class _Directory(NamedTuple):
+class Directory(NamedTuple):
     """A stand-in for the gateway's directory of staff."""
 
     custodian: Custodian
     ledger: LedgerClient
+    """Its first node is the organisation's own."""
     organisation: bytes
     staff: Collection[str]
 
@@ -97,41 +104,46 @@ class Read(NamedTuple):
     is_patient_new: bool
 
 
-class _WatchedJournal(Journal):
-    """A journal that notices when an access is removed before its replacement is written. Few kills hit that moment."""
+@dataclass(frozen=True, slots=True)
+class _WatchedReports(LateReports):
+    """Notices when an access is removed before its replacement is written. Few kills hit that moment."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        self._removed: set[bytes] = set()
+    stored: Sequence[Store]
 
-    def settle(self, transaction: Transaction, *, is_allowed: bool) -> bool:
-        self._removed.add(stem_of(_access_id(transaction.data)))
-        return super().settle(transaction, is_allowed=is_allowed)
+    async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
+        self._require_waiting(entry)
+        await LateReports.report(self, entry, is_shown=is_shown)
 
-    def keep(self, data: bytes, *, is_shown: bool) -> None:
-        stem = stem_of(access_id := _access_id(data))
-        if stem in self._removed and all(stem_of(_access_id(one.data)) != stem for one in self.waiting()):
+    async def repeat_denial(self, entry: JournalEntry) -> None:
+        self._require_waiting(entry)
+        await LateReports.repeat_denial(self, entry)
+
+    def _require_waiting(self, entry: JournalEntry) -> None:
+        if (access_id := operation_of(entry.transaction).access_id) not in waiting(self.stored):
             raise InvariantBroken(f"I19: access {access_id.hex()} left the journal before its replacement was written")
-        super().keep(data, is_shown=is_shown)
 
 
 class JournalParts:
     """The parts of one gateway process that decide on accesses, with the chain or without it."""
 
-    def __init__(
-        self, folder: Path, ledger: LedgerClient, custodian: Custodian, organisation: bytes, staff: Collection[str]
-    ) -> None:
-        """The first of the ledger client's nodes is the organisation's own. `staff` is the current staff list."""
-        self._journal = _WatchedJournal(folder)
+    def __init__(self, stores: Sequence[Store], stored: Sequence[Store], directory: Directory) -> None:
+        """`stores` has the gateway's store and any spool, and `stored` the same files without faults."""
+        self._stores, self._stored, self._directory = Stores(*stores), stored, directory
+        self._journal, ledger = Journal(self._stores), directory.ledger
         self._decisions = Decisions(Ledgers(ledger), self._journal, ledger.nodes[0])
-        self._directory = _Directory(custodian, ledger, organisation, staff)
 
-    async def send_always(self) -> None:
-        """Send what the journal holds, until cancelled."""
+    async def start(self, nursery: trio.Nursery) -> None:
+        """Start the background tasks, which choose the store and send what the journal holds."""
         custodian, ledger, organisation, _ = self._directory
         keys = _staff_keys(organisation)
-        reports = LateReports(cast(Any, self._directory), keys, self._decisions, self._journal, ISSUER)
-        await send_always(cast(Any, custodian), ledger, self._journal, self._decisions, reports)
+        reports = _WatchedReports(cast(Any, self._directory), keys, self._decisions, ISSUER, self._stored)
+        await nursery.start(self._stores.watch_always)
+        nursery.start_soon(send_always, cast(Any, custodian), ledger, self._journal, self._decisions, reports)
+
+    @property
+    def is_spooling(self) -> bool:
+        """Whether the gateway writes to its spool."""
+        return self._stores.is_degraded
 
     async def decide(self, read: Read) -> tuple[bool, bool] | None:
         """Return whether the records may be shown and whether that was journalled, or None for an error response."""
@@ -144,7 +156,7 @@ class JournalParts:
     async def deny(self, read: Read) -> bool:
         """Have a denial logged after the answer, and return whether it waits in the journal."""
         await self._decisions.log_denials_later(*self._arguments(read))
-        return read.operation.access_id in [_access_id(one.data) for one in self._journal.waiting()]
+        return read.operation.access_id in waiting(self._stored)
 
     def _arguments(self, read: Read) -> tuple[Requester, list[Request]]:
         persona, operation = persona_of(read.subject, self._directory.organisation), read.operation
@@ -154,21 +166,22 @@ class JournalParts:
         )
         return requester, [Request(operation, frozenset({0}), read.is_foreseen, is_early=read.is_patient_new)]
 
-    @property
-    def waiting(self) -> int:
-        """The number of accesses in the journal."""
-        return len(self._journal)
+
+def waiting(stores: Sequence[Store]) -> list[bytes]:
+    """Return the ids of the accesses in these stores' journals."""
+    return [operation_of(one.transaction).access_id for store in stores for one in Journal(Stores(store)).waiting()]
 
 
-def contradicted(folder: Path) -> list[bytes]:
-    """Return the ids of the accesses that a journal keeps for the privacy officer."""
-    return [_access_id(path.read_bytes()) for path in sorted(folder.glob("contradicted/*"))]
+def contradicted(stores: Sequence[Store]) -> list[bytes]:
+    """Return the ids of the accesses that these stores keep for the privacy officer."""
+    return [one.access_id for store in stores for one in contradictions.load_all(store)]
 
 
-def _access_id(data: bytes) -> bytes:
-    (operation,) = decode_operations(parse(data).envelope.operations)
-    assert isinstance(operation, AccessRequest), "the journal holds accesses only"
-    return operation.access_id
+@contextmanager
+def in_virtual_time(run_sync: Callable[..., object]) -> Iterator[None]:
+    """Have the gateway's stores use `run_sync` instead of a thread, and return to the database ten times as soon."""
+    with patch.multiple(gateway_stores, in_a_thread=run_sync, RETRY_S=gateway_stores.RETRY_S / 10):
+        yield
 
 
 def _reader(persona: PersonKeys) -> Reader:

@@ -1,73 +1,81 @@
-"""A simulated gateway process, which answers reads, and can be killed or lose power at any moment."""
+"""A simulated gateway process, which answers reads, and can be killed at any moment."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 import trio
 
-from p2pledger.primitives.errors import P2PLedgerError, Unavailable
+from p2pledger.primitives.errors import P2PLedgerError, StoreError, Unavailable
 from p2pledger.sim.checker.journal import Asked
 from p2pledger.sim.clinic import hospital_of
 from p2pledger.sim.gateway import parts
+from p2pledger.sim.gateway.database import FaultyStore, Moment, SharedDatabase
 from p2pledger.sim.gateway.staff import GatewayHospital
-from p2pledger.sim.whole.disk import Disk
 from p2pledger.sim.whole.nodes import Nodes
 from p2pledger.state.view import StateView
+from p2pledger.store.errors import CommitUnknown, StoreUnreachable
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World
-
-_POWER_CUTS = 0.8
 
 
 class GatewayProcess:
     """One gateway of the first member, whose own node is node 0."""
 
-    def __init__(self, name: str, folder: Path, nodes: Nodes, hospital: GatewayHospital) -> None:
-        self.folder = folder / name / "journal"
+    def __init__(self, folder: Path, nodes: Nodes, hospital: GatewayHospital, database: SharedDatabase | None) -> None:
+        """With a `database`, the file in the gateway's own `folder` is its spool."""
         self.asked: list[Asked] = []
         self.kill_writing = 0.0
-        """The probability of a kill during a sync."""
+        """The probability of a kill just before, and just after, each commit."""
         self.has_visitors = True
-        self.parts: parts.JournalParts | None = None
-        """The running parts, or None while the process is down."""
-        self._name, self._nodes, self._hospital = name, nodes, hospital
+        self._name, self._nodes, self._hospital = folder.name, nodes, hospital
         self._world = cast("World", nodes.world)
         self._chance, self._reached = nodes.chance, nodes.testimony.observer.reached
-        self.folder.parent.mkdir()
-        self._disk = Disk(self.folder.parent, self._before_write)
-        self._scope = trio.CancelScope()
+        folder.mkdir()
+        self._stores = [FaultyStore(folder / "own.db", self._admit)]
+        if database is not None:
+            self._stores.insert(0, FaultyStore(database.file, partial(self._admit_to, database)))
+        self.stored = [FaultyStore(store.location.file) for store in self._stores]
+        """The same stores without faults, for the checker."""
+        self._scope, self._is_dead = trio.CancelScope(), False
 
-    def _before_write(self, when: str) -> None:
-        if self._chance.random() < self.kill_writing:
-            self.kill(when)
+    def _admit(self, moment: Moment) -> None:
+        if moment != "before a read" and self._chance.random() < self.kill_writing:
+            self.kill(moment)
+        if self._is_dead:
+            raise StoreError("the program was killed")
 
-    def kill(self, why: str, *, cuts_power: bool = False) -> None:
-        """Kill the process immediately, usually with a power cut."""
-        if self._disk.is_frozen:
+    def _admit_to(self, database: SharedDatabase, moment: Moment) -> None:
+        self._admit(moment)
+        if database.is_down:
+            raise StoreUnreachable("the database is down")
+        if moment == "after a commit" and self._chance.random() < database.lost_replies:
+            self._reached["gateway lost the reply to a commit"] += 1
+            raise CommitUnknown("the reply was lost")
+
+    def kill(self, why: str) -> None:
+        """Kill the process immediately."""
+        if self._is_dead:
             return
-        self._disk.is_frozen = True
+        self._is_dead = True
         self._nodes.testimony.note(trio.current_time(), f"{self._name} killed: {why}")
         self._reached[f"gateway killed {why}"] += 1
-        if cuts_power or self._chance.random() < _POWER_CUTS:
-            self._reached["gateway lost unsynced writes"] += bool(self._disk.cut_power(self._chance))
         self._nodes.network.unplug(self._name)
-        self.parts = None
         self._scope.cancel()
 
     async def keep_alive(self) -> None:
         """Run the gateway, and start it again whenever it has been killed."""
-        with self._disk.mounted():
-            while True:
-                self._disk.power_on()
-                try:
-                    with trio.CancelScope() as self._scope:
-                        await self._run()
-                except* (P2PLedgerError, OSError):
-                    if not self._disk.is_frozen:
-                        raise
-                await trio.sleep(self._chance.uniform(0.05, 0.5))
+        while True:
+            self._is_dead = False
+            try:
+                with trio.CancelScope() as self._scope:
+                    await self._run()
+            except* (P2PLedgerError, OSError):
+                if not self._is_dead:
+                    raise
+            await trio.sleep(self._chance.uniform(0.05, 0.5))
 
     async def _run(self) -> None:
         clients, organisation = self._nodes.clients, hospital_of(self._world)
@@ -78,10 +86,9 @@ class GatewayProcess:
             trio.open_nursery() as nursery,
         ):
             custodian = parts.Custodian(as_member, self._own_state)
-            running = self.parts = parts.JournalParts(
-                self.folder, ledger, custodian, organisation, self._hospital.staff
-            )
-            nursery.start_soon(running.send_always)
+            directory = parts.Directory(custodian, ledger, organisation, self._hospital.staff)
+            running = parts.JournalParts(self._stores, self.stored, directory)
+            await running.start(nursery)
             await self._receive(lambda read: nursery.start_soon(self._answer, running, read))
 
     def _own_state(self) -> StateView:
@@ -103,7 +110,7 @@ class GatewayProcess:
             outcome: tuple[bool, bool] | None = False, await running.deny(read)
         else:
             outcome = await running.decide(read)
-        if outcome is None or self._disk.is_frozen:
+        if outcome is None or self._is_dead:
             self._reached["gateway gave no answer"] += 1
             return
         is_shown, is_journalled = outcome
@@ -112,3 +119,4 @@ class GatewayProcess:
         what = f"{'showed' if is_shown else 'refused'} {'from its journal' if is_journalled else 'with the chain'}"
         self._nodes.testimony.note(trio.current_time(), f"{self._name} {what}: {asked.access_id.hex()}")
         self._reached[f"gateway {what}"] += 1
+        self._reached["gateway journalled in its spool"] += is_journalled and running.is_spooling

@@ -14,6 +14,7 @@ from starlette.routing import Match, Route
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.gateway.config import validate_config
+from p2pledger.gateway.disclosure.leases.chains import DETAILS
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
 from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE
@@ -61,10 +62,11 @@ class GatewayProcess:
         await self._ended.wait()
 
     def set_disk_full(self, *, is_full: bool) -> None:
-        """Make it impossible, or possible again, to add access details to the journal."""
-        for path in self._folder.glob("journal/details.db"):
+        """Make it impossible, or possible again, to add access details to the store."""
+        for path in self._folder.glob("gateway.db"):
             with closing(sqlite3.connect(path)) as store, store:
-                refusal = "CREATE TRIGGER full BEFORE INSERT ON details BEGIN SELECT RAISE(FAIL, 'disk full'); END"
+                event = f"BEFORE INSERT ON items WHEN NEW.kind = '{DETAILS}'"
+                refusal = f"CREATE TRIGGER full {event} BEGIN SELECT RAISE(FAIL, 'disk full'); END"
                 store.execute(refusal if is_full else "DROP TRIGGER IF EXISTS full")
 
 

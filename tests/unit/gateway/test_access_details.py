@@ -18,6 +18,7 @@ from p2pledger.gateway.sources import lists
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
+from p2pledger.store.queues import Queue
 from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.vault.links import VaultConnectionPool
 from tests.unit.audit.test_balp import PROFILES, faults
@@ -148,7 +149,7 @@ async def test_nothing_is_shown_or_written_that_cannot_be_recorded(
 
     place.patient("ann", observation("pulse"))
     place.consent("ann")
-    monkeypatch.setattr(DetailQueue, "_insert", full)
+    monkeypatch.setattr(Queue, "append_batches", full)
     stored = len(place.behind.records)
     answers = [await place.get(path) for path in ("Observation/pulse", "Observation?patient=ann")]
     answers.append(await send(place, "POST", "Observation", observation("new", **ANN)))
@@ -178,9 +179,9 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
             nursery.start_soon(place.get, f"Observation/o{number}")
     assert place.setup is not None
     custodian = place.running.directory.custodian
-    restarted = DetailQueue(place.folder / "journal", place.setup.staff_keys().details_key(), custodian)
+    restarted = DetailQueue(place.setup.open_stores(), custodian)
     assert len(restarted) == 8
-    assert not any(b"Observation" in path.read_bytes() for path in (place.folder / "journal").glob("details.db*"))
+    assert not any(b"Observation" in path.read_bytes() for path in place.folder.glob("gateway.db*") if path.is_file())
     keep = type(custodian).keep_details
 
     async def unanswered(*arguments: Any) -> None:

@@ -9,9 +9,12 @@ import trio
 from prometheus_client import CollectorRegistry, generate_latest
 from starlette.requests import Request
 
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.cli.services.gateway_contradicted import list_or_remove
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.health import ops_app
 from p2pledger.http.errors import RequestError
@@ -42,8 +45,8 @@ async def test_an_outage_shows_in_the_metrics(place: Place) -> None:
     place.node.is_stuck = False
     await send_journal(place)
     assert shows(metrics, "GatewayAccessContradicted") and not shows(metrics, "GatewayJournalWaiting")
-    for reviewed in place.setup.journal_folder.glob("contradicted/*"):
-        reviewed.unlink()
+    reviewed = [one.access_id.hex() for one in contradictions.load_all(place.running.store)]
+    list_or_remove(CommandContext(None, "json"), place.running.stores, reviewed)
     assert not shows(metrics, "GatewayAccessContradicted")
 
 

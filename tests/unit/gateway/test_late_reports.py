@@ -9,6 +9,7 @@ from p2pledger.custodian.service import staff
 from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.disclosure.journal.store import JournalEntry
 from p2pledger.i18n import ENGLISH
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import ConsentCard
@@ -16,7 +17,7 @@ from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 from tests.unit.gateway.test_access_details import events
 from tests.unit.gateway.test_overlay import HIV
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("each_database")]
 SEARCH = "Observation?patient=ann"
 
 
@@ -24,9 +25,13 @@ async def send_journal(place: Place, rounds: int = 3) -> None:
     assert place.setup is not None
     running = place.running
     issuer = place.setup.config.tokens.issuer
-    reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, running.journal, issuer)
+    reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, issuer)
     for _ in range(rounds):
         await send_once(running.directory.custodian, running.ledger, running.journal, set(), running.decisions, reports)
+
+
+def waiting(place: Place) -> list[JournalEntry]:
+    return place.running.journal.waiting()
 
 
 async def outage(place: Place) -> ConsentCard:
@@ -72,18 +77,17 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journa
     await outage(place)
     assert (await place.get("Observation/virus")).status_code == 404
     if is_old_journal:
-        (reader_file,) = place.setup.folder.glob("journal/readers/*")
-        reader_file.unlink()
+        await place.running.journal.keep([JournalEntry(one.transaction, one.is_shown) for one in waiting(place)])
     shown_ms, reader = place.chain.now_ms, place.log("ann")[0].actor
     place.staff("audit,auditor,", *([] if has_left else ["dr-weber,physician,"]))
-    nonces = [one.body.nonce for one in place.running.journal.waiting()]
+    nonces = [one.transaction.body.nonce for one in waiting(place)]
     for _ in range(2):
         place.chain.now_ms += 30 * HOUR_MS
         place.node.is_stuck = False  # The node says that they have expired, and the chain stops again before they land.
         await send_journal(place, rounds=1)
     assert len(place.log("ann")) == 1
     # New nonces could be too far ahead of the last one that the chain has seen.
-    assert [one.body.nonce for one in place.running.journal.waiting()] == nonces
+    assert [one.transaction.body.nonce for one in waiting(place)] == nonces
     await send_journal(place)
     late = place.log("ann")[1:]
     assert (len(place.running.journal), [line.actor for line in late]) == (0, [reader] * 3)
@@ -94,12 +98,26 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journa
 
 async def test_an_access_whose_receipt_was_missed_is_not_logged_twice(place: Place) -> None:
     await outage(place)
-    place.chain.run(*(one.data for one in place.running.journal.waiting()))
+    place.chain.run(*(one.transaction.data for one in waiting(place)))
     place.chain.now_ms += 30 * HOUR_MS
     place.chain.tick()
     place.node.is_stuck = False
     await send_journal(place)
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([Code.OK] * 3, 0)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_second_copy_of_an_access_is_neither_logged_nor_reported_again(place: Place) -> None:
+    """After a commit of unknown outcome, both the database and the spool have it."""
+    place.revoke("ann", await outage(place))
+    copies, place.node.is_stuck = waiting(place), False
+    await send_journal(place)
+    logged = place.log("ann")
+    place.chain.now_ms += HOUR_MS
+    place.chain.tick()
+    await place.running.journal.keep(copies)
+    await send_journal(place, rounds=1)
+    assert (place.log("ann"), waiting(place), place.running.journal.contradicted) == (logged, [], 2)
 
 
 @pytest.mark.parametrize("has_left", [False, True])

@@ -1,6 +1,5 @@
 """A gateway stops dead at each step of a lease. tests/hospital/test_leases.py does the same with SIGKILL."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import httpx2
@@ -15,17 +14,17 @@ from tests.unit.gateway.place import DEFAULT_LEASES, Place, observation, place_i
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("each_database")
 async def test_after_a_crash_at_any_step_the_log_proves_every_record_that_was_shown(tmp_path: Path) -> None:
     async with place_in(tmp_path, leases=DEFAULT_LEASES, rules=3) as place:
-        setup, counts = replace(place.setup, worker=1), set()
+        setup, counts = place.setup, set()
         for number, step in enumerate(STEPS):
             name = f"p{number}"
             patient = place.patient(name, observation(name))
             place.consent(name)
             shown = await read_until(step, place, setup, name)
-            async with open_gateway(setup) as restarted:
-                await restarted.details.send()
-                await restarted.lease_closer.close_all()
+            await place.running.lease_closer.close_ended()  # This gateway has been running beside the dead one.
+            await place.running.details.send()
             leases = check_leases(place.log(name), await place.running.directory.custodian.details(patient.did))
             assert len(place.log(name)) == 2 * len(leases) and all(one.proof == "proven" for one in leases), step
             assert shown <= {record for lease in leases for one in lease.answers for record in one.records}, step

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.audit.leases import CheckedLease, check_leases
+from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.closer import GRACE_MS
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.health.access.leases import is_close, is_opening
@@ -243,7 +244,7 @@ async def test_hospital_or_consortium_can_keep_a_transaction_for_each_read(tmp_p
 async def test_no_answer_leaves_under_a_lease_that_is_being_closed(place: Place) -> None:
     place.consent("ann")
     await place.get("Goal?patient=ann")
-    await place.running.details.with_chains(lambda chains: chains.seal(2**62))
+    chains.seal(chains.open_leases(place.running.store), place.running.store)
     assert [(await place.get(SEARCH)).status_code for _ in range(2)] == [503, 200]
     assert [(one.proof, len(one.answers)) for one in await closed(place)] == [("proven", 1)] * 2
 

@@ -20,6 +20,7 @@ from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import PARTNER, StagedCustodian
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
+from tests.unit.gateway.stores import stores_in
 from tests.unit.health.world import DAY_MS, PID, TAL
 
 
@@ -79,7 +80,7 @@ async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens
     ):
         ledgers = Ledgers(ledger)
         sessions = VaultSessions(
-            chain.chain, ledgers, Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
+            chain.chain, ledgers, Decisions(ledgers, Journal(stores_in(tmp_path / "gateway")), ledger.nodes[0])
         )
         found = await sessions.records(requester, custodian, ("ann", PID), chain.now_ms)
         opened = await sessions.open(requester, found[:2])

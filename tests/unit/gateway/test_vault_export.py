@@ -32,6 +32,7 @@ from p2pledger.store.store import Store
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
+from tests.unit.gateway.stores import stores_in
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import BERG, PATIENT, PID
 
@@ -62,7 +63,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         )
         directory = MemberDirectory(custodian, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         ledgers = Ledgers(ledger)
-        decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
+        decisions = Decisions(ledgers, Journal(stores_in(tmp_path / "gateway")), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
         reading = VaultReader([VaultCustodian(custodian, "Berg", SYSTEM)], directory, sessions)
         exports = Exports(files, reading, nursery, lambda: chain.now_ms / 1000)

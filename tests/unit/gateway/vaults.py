@@ -51,6 +51,7 @@ from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.place import PATIENT
+from p2pledger.gateway.stores import Stores
 from tests.unit.health.world import BERG, PID
 
 SYSTEM = "urn:berg:patients"
@@ -118,14 +119,14 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
     ):
         marking, ledgers = CompartmentHandles(custodian.organisation, custodian.handles), Ledgers(ledger)
         directory = MemberDirectory(custodian, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
-        decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
+        stores = Stores(Store(Location(folder / "gateway.db", journal="wal"), keys.store_keys(), now_s))
+        decisions = Decisions(ledgers, Journal(stores), ledger.nodes[0])
         reading = VaultReader(
             [VaultCustodian(custodian, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriter(directory, reading, VersionSupport(ledger))
-        urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), custodian)
-        store = Store(Location(folder / "gateway.db", journal="wal"), keys.store_keys(), now_s)
-        exports = Exports(ExportStore(store, folder), reading, nursery, now_s)
+        urls, details = BaseUrls(base, None), DetailQueue(stores, custodian)
+        exports = Exports(ExportStore(stores.main, folder), reading, nursery, now_s)
         reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)
         operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
         fhir = FhirApi(

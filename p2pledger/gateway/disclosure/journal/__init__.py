@@ -1,1 +1,1 @@
-"""Keep signed accesses on disk while the chain cannot decide, and submit them afterwards."""
+"""Store signed accesses while the chain cannot decide, and submit them afterwards."""

@@ -8,13 +8,12 @@ that expires is signed again in the same way, so no outage is too long.
 
 from dataclasses import dataclass, replace
 
-import trio
-
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
-from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S, Decisions, with_access_id
-from p2pledger.gateway.disclosure.journal.store import Journal, JournalledReader
+from p2pledger.gateway.disclosure.decisions import Decisions, with_access_id
+from p2pledger.gateway.disclosure.journal.signed_access import operation_of, signed_ms
+from p2pledger.gateway.disclosure.journal.store import JournalEntry, JournalledReader
 from p2pledger.gateway.errors import NOT_ENROLLED
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
@@ -30,9 +29,9 @@ from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import PersonKeys
 
 
-def signed_ms(transaction: Transaction) -> int:
-    """Return when the gateway signed a journalled transaction."""
-    return transaction.body.expires_ms - int(SIGNED_FOR_S * 1000)
+def report_id(transaction: Transaction) -> bytes:
+    """Return the access id of a journalled transaction's late report."""
+    return outage_access_id(operation_of(transaction).access_id, signed_ms(transaction))
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,24 +41,23 @@ class LateReports:
     directory: MemberDirectory
     staff_keys: StaffKeys
     decisions: Decisions
-    journal: Journal
     issuer: str
     """The identity provider under which the staff's keys are derived."""
 
-    async def report(self, transaction: Transaction, operation: AccessRequest, *, is_shown: bool) -> None:
-        """Journal a late report of an access whose records were shown. `is_shown` is passed to `Journal.keep`."""
-        requester = await self._reader(transaction.body.sender, operation)
+    async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
+        """Journal a late report of an access whose records were shown. `is_shown` is that of the new entry."""
+        operation, requester = operation_of(entry.transaction), await self._reader(entry)
         if requester is None:  # The reader never reached the chain. The access details still say who it was.
             requester = _requester(self.staff_keys.of("", GATEWAY), operation)
         request = Request(operation, frozenset(), is_shown, await self._statement(operation))
-        await self._keep(transaction, requester, request, outage_access_id(operation.access_id, signed_ms(transaction)))
+        await self._keep(entry.transaction, requester, request, report_id(entry.transaction))
 
-    async def repeat_denial(self, transaction: Transaction, operation: AccessRequest) -> None:
+    async def repeat_denial(self, entry: JournalEntry) -> None:
         """Journal a refused request again, unless nobody can sign in the reader's name."""
-        requester = await self._reader(transaction.body.sender, operation)
+        operation, requester = operation_of(entry.transaction), await self._reader(entry)
         if requester is not None:
             request = Request(operation, frozenset(), False, await self._statement(operation))
-            await self._keep(transaction, requester, request, operation.access_id)
+            await self._keep(entry.transaction, requester, request, operation.access_id)
 
     async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
@@ -68,31 +66,29 @@ class LateReports:
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
         await self.decisions.journal(requester, request, body.nonce if is_free else None)
 
-    async def _reader(self, account: AccountKey, operation: AccessRequest) -> Requester | None:
+    async def _reader(self, entry: JournalEntry) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if that is impossible."""
-        named = self.journal.reader(account) or await self._registered_reader(account)
+        named = entry.reader or await self._registered_reader(entry.transaction.body.sender)
         if named is None:
             return None
-        reader, keys = await self._roles(named), self.staff_keys.of(named.issuer, named.subject)
+        caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
+        reader, keys = await self._roles(caller), self.staff_keys.of(named.issuer, named.subject)
         if reader is None and not await self._is_registered(keys):
             return None
+        operation = operation_of(entry.transaction)
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
-        return replace(
-            _requester(keys, operation), cosigner=self.directory.cosigner(named.subject) if may_cosign else None
-        )
+        cosigner = self.directory.cosigner(named.subject) if may_cosign else None
+        return replace(_requester(keys, operation), cosigner=cosigner, caller=caller)
 
     async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
         """Ask the custodian service who owns a key, because the journals of release 0.2.0 do not record it."""
         subject = await self.directory.custodian.staff_subject(account)
         if subject is None or self.staff_keys.of(self.issuer, subject).account != account:
             return None
-        named = JournalledReader(self.issuer, subject, is_service=False)
-        await trio.to_thread.run_sync(self.journal.keep_reader, account, named)
-        return named
+        return JournalledReader(self.issuer, subject, is_service=False)
 
-    async def _roles(self, named: JournalledReader) -> Reader | None:
+    async def _roles(self, caller: Bearer) -> Reader | None:
         """Return what the staff list says about a reader now, or None if it no longer has them."""
-        caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
         try:
             return (await self.directory.member(caller)).reader
         except RequestError as failure:
@@ -116,5 +112,6 @@ class LateReports:
 
 
 def _requester(keys: PersonKeys, operation: AccessRequest) -> Requester:
+    """Return a reader whose registration the sender still has to check."""
     reader = Reader(keys.did, keys.organisation, (), (), may_break_glass=False)
-    return Requester(keys, reader, operation.purpose, operation.not_after_ms)
+    return Requester(keys, reader, operation.purpose, operation.not_after_ms, is_waiting=True)

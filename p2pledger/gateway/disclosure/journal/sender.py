@@ -1,6 +1,7 @@
 """Send the journalled accesses as soon as the chain moves again, until the patient's log has each of them."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import structlog
@@ -9,16 +10,18 @@ import trio
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.ledger import LedgerClient, Outcome
+from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.decisions import Decisions
-from p2pledger.gateway.disclosure.journal.late_reports import LateReports, signed_ms
-from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.journal.late_reports import LateReports, report_id
+from p2pledger.gateway.disclosure.journal.signed_access import operation_of, signed_ms
+from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.registry import decode_operations
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.store.errors import LockBusy
 from p2pledger.wallet.consents import decision_of
 
 SEND_AGAIN_S = 1.0
@@ -37,16 +40,23 @@ async def send_always(
     decisions: Decisions,
     reports: LateReports | None = None,
 ) -> None:
-    """Send what the journal holds, until cancelled."""
+    """Send what the journal holds, whenever no other process is doing so, until cancelled."""
     known = set[AccountKey]()
     while True:
         await trio.sleep(SEND_AGAIN_S)
-        if not decisions.is_degraded and not len(journal):
-            continue
         try:
-            decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
-        except (P2PLedgerError, RequestError):
-            _log.warning("journal_not_sent", waiting=journal.shown, exc_info=True)
+            await journal.drain_spool()
+            if await journal.has_any():
+                async with journal.turn():
+                    decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
+            elif decisions.is_degraded:
+                with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
+                    await ledger.status()
+                    decisions.is_degraded = False
+        except LockBusy:
+            pass
+        except (P2PLedgerError, RequestError) as error:
+            _log.warning("journal_not_sent", waiting=await journal.shown_if_known(), exc_info=error)
 
 
 async def send_once(
@@ -62,59 +72,33 @@ async def send_once(
     `known` collects the readers who are known to be registered. `decisions` signs denials again whose nonces have been
     used, and `reports` does the same for accesses that the log would otherwise lack.
     """
-    everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
-    everything = await _with_enrolled_patients(
-        custodian, everything, set() if decisions is None else decisions.sendable
-    )
-    old = [one for one in everything if one.body.expires_ms < now_ms]
-    is_done = await _send(old, _Settlement(custodian, ledger, journal, reports), decisions)
-    if not all(map(journal.has, old)):  # Their replacements go first, or later nonces could be too far ahead.
+    backlog, now_ms = await journal.backlog(), ledger.time.now_ms()
+    everything = await _with_enrolled_patients(custodian, backlog.entries)
+    settlement = _Settlement(custodian, ledger, backlog, decisions, reports)
+    is_done = await settlement.send([one for one in everything if one.transaction.body.expires_ms < now_ms])
+    if backlog.has_shrunk:  # Their replacements go first, or later nonces could be too far ahead.
         return is_done
-    fresh = [one for one in everything if one.body.expires_ms >= now_ms]
+    fresh = [one for one in everything if one.transaction.body.expires_ms >= now_ms]
     fresh = await _with_registered_readers(custodian, fresh, set() if known is None else known)
-    return await _send(fresh, _Settlement(custodian, ledger, journal, reports), decisions) and is_done
+    return await settlement.send(fresh) and is_done
 
 
-async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decisions: Decisions | None) -> bool:
-    ledger, journal, is_done = settlement.ledger, settlement.journal, True
-    for start in range(0, len(waiting), _BATCH_SIZE):
-        part = waiting[start : start + _BATCH_SIZE]
-        outcomes = await ledger.send_all([transaction.data for transaction in part])
-        settlement.forget_logs()
-        for transaction, outcome in zip(part, outcomes, strict=True):
-            is_stale = isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
-            if is_stale and decisions is not None and await decisions.renumber(transaction):
-                journal.settle(transaction, is_allowed=False)
-            elif isinstance(outcome, Unavailable):
-                is_done = False
-            else:
-                try:
-                    await settlement.settle(transaction, outcome)
-                except Rejected as error:  # One patient or reader must not hold up all the others.
-                    _log.warning("journal_not_sent", waiting=journal.shown, code=error.code.name)
-    return is_done
-
-
-async def _with_enrolled_patients(
-    custodian: CustodianClient, waiting: Sequence[Transaction], sendable: set[bytes]
-) -> list[Transaction]:
+async def _with_enrolled_patients(custodian: CustodianClient, waiting: Sequence[JournalEntry]) -> list[JournalEntry]:
     """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them.
 
-    The custodian service is not asked about those in `sendable`, so they are sent even while it is down.
+    The custodian service is not asked about those that are known to be sendable, so they are sent while it is down.
     """
-    sendable.intersection_update(one.id for one in waiting)
-    unknown = {one.id: decode_operations(one.envelope.operations)[0] for one in waiting if one.id not in sendable}
-    pids = {name: request.pid for name, request in unknown.items() if isinstance(request, AccessRequest)}
+    pids = {one.transaction.id: operation_of(one.transaction).pid for one in waiting if not one.is_sendable}
     early = await custodian.waiting_patients([*{*pids.values()}])
-    return [one for one in waiting if pids.get(one.id) not in early]
+    return [one for one in waiting if pids.get(one.transaction.id) not in early]
 
 
 async def _with_registered_readers(
-    custodian: CustodianClient, waiting: Sequence[Transaction], known: set[AccountKey]
-) -> list[Transaction]:
+    custodian: CustodianClient, waiting: Sequence[JournalEntry], known: set[AccountKey]
+) -> list[JournalEntry]:
     """Leave out the accesses of readers who signed in during the outage, until they are registered."""
     unregistered = set[AccountKey]()
-    for sender in {one.body.sender for one in waiting} - known:
+    for sender in {one.transaction.body.sender for one in waiting if not one.is_sendable} - known:
         try:
             await custodian.reader(sender)
         except Rejected as error:
@@ -122,28 +106,49 @@ async def _with_registered_readers(
                 unregistered.add(sender)
                 continue
         known.add(sender)
-    return [one for one in waiting if one.body.sender not in unregistered]
+    return [one for one in waiting if one.transaction.body.sender not in unregistered]
 
 
 @dataclass(frozen=True, slots=True)
 class _Settlement:
-    """Decides what becomes of each journalled access in one round."""
+    """Sends one round of journalled accesses, and decides what becomes of each."""
 
     custodian: CustodianClient
     ledger: LedgerClient
-    journal: Journal
+    backlog: Backlog
+    decisions: Decisions | None
     reports: LateReports | None
     _logs: dict[bytes, dict[bytes, bool]] = field(default_factory=dict)
     """For each patient whose log was read since the last submission, whether each access in it was allowed."""
 
-    def forget_logs(self) -> None:
-        self._logs.clear()
+    async def send(self, waiting: Sequence[JournalEntry]) -> bool:
+        """Submit accesses in batches, and return whether the chain answered for all of them."""
+        is_done = True
+        for start in range(0, len(waiting), _BATCH_SIZE):
+            part = waiting[start : start + _BATCH_SIZE]
+            outcomes = await self.ledger.send_all([one.transaction.data for one in part])
+            self._logs.clear()
+            results = list(zip(part, outcomes, strict=True))
+            await self.backlog.drop([entry for entry, outcome in results if _is_finished(entry, outcome)])
+            for entry, outcome in results:
+                if isinstance(outcome, Unavailable):
+                    is_done = False
+                elif not _is_finished(entry, outcome):
+                    try:
+                        await self._settle(entry, outcome)
+                    except Rejected as error:  # One patient or reader must not hold up all the others.
+                        shown = sum(one.is_shown for one in self.backlog.entries)
+                        _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
+        return is_done
 
-    async def settle(self, transaction: Transaction, outcome: Outcome) -> None:
+    async def _settle(self, entry: JournalEntry, outcome: Outcome) -> None:
         """Remove an access that is logged, replace one that never will be, and leave any other waiting."""
-        (operation,) = decode_operations(transaction.envelope.operations)
-        assert isinstance(operation, AccessRequest), "the journal holds accesses only"
-        is_allowed, is_shown = await self._was_allowed(operation, outcome), self.journal.is_shown(transaction)
+        transaction, operation, is_shown = entry.transaction, operation_of(entry.transaction), entry.is_shown
+        is_stale = isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
+        if is_stale and self.decisions is not None and await self.decisions.renumber(transaction):
+            await self.backlog.drop([entry])
+            return
+        is_allowed = await self._was_allowed(operation, outcome)
         is_report = shown_in_outage_ms(operation.access_id) is not None
         if is_allowed is None and not self._is_lost(transaction, outcome):
             return
@@ -151,25 +156,37 @@ class _Settlement:
         is_unconfirmed = is_shown and not is_report and self._has_expired(transaction)
         if is_allowed is None and self.reports is not None and not is_unconfirmed:
             if is_shown or is_report:
-                await self.reports.report(transaction, operation, is_shown=is_shown)
+                await self._report(entry, is_shown=is_shown)
             else:
-                await self.reports.repeat_denial(transaction, operation)
-            self.journal.drop(transaction)
+                await self.reports.repeat_denial(entry)
+            await self.backlog.drop([entry])
             return
-        if not is_allowed and is_shown and not is_report and self.reports is not None:
+        if is_allowed or not is_shown:
+            await self.backlog.drop([entry])
+            return
+        if not is_report:
             # The log says "denied" or nothing. The report is kept as not shown, so that the contradiction counts once.
-            await self.reports.report(transaction, operation, is_shown=False)
-        if not self.journal.settle(transaction, is_allowed=bool(is_allowed)):
-            _log.error("journalled_access_denied", contradicted=self.journal.contradicted)
+            await self._report(entry, is_shown=False)
+        _log.error("journalled_access_denied", contradicted=await self.backlog.contradict(entry))
+
+    async def _report(self, entry: JournalEntry, *, is_shown: bool) -> None:
+        """Journal a late report, unless the log has one from a second copy of this access."""
+        pid = operation_of(entry.transaction).pid
+        if self.reports is not None and report_id(entry.transaction) not in await self._logged(pid):
+            await self.reports.report(entry, is_shown=is_shown)
 
     async def _was_allowed(self, operation: AccessRequest, outcome: Outcome) -> bool | None:
         """Return the chain's decision, or None if the patient's log does not have the access."""
-        if not isinstance(outcome, Rejected | Unavailable) and outcome.code == Code.OK and outcome.executed.events:
-            return decision_of(outcome.executed).is_allowed
-        if operation.pid not in self._logs:  # It may have been executed earlier, without our hearing of it.
-            log = await proven_log(self.custodian, self.ledger, operation.pid)
-            self._logs[operation.pid] = {one.access_id: one.decision == Code.OK for one in (*log.lines, *log.newer)}
-        return self._logs[operation.pid].get(operation.access_id)
+        if (is_allowed := _decision_in(outcome)) is not None:
+            return is_allowed
+        # It may have been executed earlier, without our hearing of it.
+        return (await self._logged(operation.pid)).get(operation.access_id)
+
+    async def _logged(self, pid: bytes) -> dict[bytes, bool]:
+        if pid not in self._logs:
+            log = await proven_log(self.custodian, self.ledger, pid)
+            self._logs[pid] = {one.access_id: one.decision == Code.OK for one in (*log.lines, *log.newer)}
+        return self._logs[pid]
 
     def _is_lost(self, transaction: Transaction, outcome: Outcome) -> bool:
         """Return whether a transaction that is not in the log should now be replaced."""
@@ -180,6 +197,18 @@ class _Settlement:
 
     def _has_expired(self, transaction: Transaction) -> bool:
         return self.ledger.time.now_ms() > transaction.body.expires_ms
+
+
+def _is_finished(entry: JournalEntry, outcome: Outcome) -> bool:
+    """Return whether the chain has logged an access with a decision that calls for nothing more."""
+    is_allowed = _decision_in(outcome)
+    return is_allowed is not None and (is_allowed or not entry.is_shown)
+
+
+def _decision_in(outcome: Outcome) -> bool | None:
+    if isinstance(outcome, Rejected | Unavailable) or outcome.code != Code.OK or not outcome.executed.events:
+        return None
+    return decision_of(outcome.executed).is_allowed
 
 
 def _has_failed(outcome: Outcome) -> bool:

@@ -1,26 +1,29 @@
 """Store the access journal: signed accesses that the chain has not decided, each written before its answer is sent.
 
-Each access is a file named after its transaction, and is removed once the patient's log has the access. If records were
-shown and the chain then denies the access, the file moves to `contradicted` for the privacy officer. The folder
-`readers` records who owns each key, so that an access can be signed again when its transaction has expired (see
-`late_reports`).
+Each access is a row named after its transaction, and is removed once the patient's log has the access. All gateways
+that share a store share the journal, and any of them sends it. An access can therefore be stored twice, in the
+database and in a spool, or be sent twice: the chain executes a transaction only once.
 """
 
-from collections.abc import Iterator
-from contextlib import suppress
-from pathlib import Path
-from tempfile import TemporaryFile
-from threading import Lock
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
 
 from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.client.times import instant
-from p2pledger.node.home.home import read_bounded, write_new
-from p2pledger.primitives import limits
+from p2pledger.gateway.disclosure.journal import contradictions
+from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
+from p2pledger.gateway.stores import Stores
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.storage.files import make_folder
+from p2pledger.primitives.errors import StoreError
+from p2pledger.store.errors import LockBusy
+from p2pledger.store.rows import Rows
+from p2pledger.store.store import Store
 
-_WAITING, _CONTRADICTED = "waiting", "contradicted"
-_SHOWN, _REFUSED, _LEASE = ".shown", ".refused", ".lease"
+_SHOWN, _REFUSED = "journalled answers", "journalled refusals"
+_HIGHEST = "journalled nonces"
+"""For each sender, the nonce and the id of the waiting transaction with the highest nonce."""
+_SENDING = "sending the journal"
 
 
 class JournalledReader(Record, frozen=True):
@@ -31,116 +34,195 @@ class JournalledReader(Record, frozen=True):
     is_service: bool
 
 
+@dataclass(frozen=True, slots=True)
+class JournalEntry:
+    """A signed access that waits for the chain."""
+
+    transaction: Transaction
+    is_shown: bool
+    """Whether its records were sent before the chain decided."""
+    reader: JournalledReader | None = None
+    """Who signed it, so that it can be signed again (see `late_reports`). Release 0.2.0 did not record that."""
+    is_sendable: bool = False
+    """Whether the chain is known to have both the patient and the reader."""
+
+
+class _Row(Record, frozen=True):
+    transaction: bytes
+    reader: JournalledReader | None
+    is_sendable: bool
+
+
 class Journal:
-    """A folder of signed transactions."""
+    """The journal in a gateway's store and spool. Everything raises StoreError, and whatever is not async blocks."""
 
-    def __init__(self, folder: Path) -> None:
-        self._waiting, self._contradicted = folder / _WAITING, folder / _CONTRADICTED
-        self._readers = folder / "readers"
-        for path in (self._waiting, self._contradicted, self._readers):
-            make_folder(path)
-        self._next_nonces: dict[bytes, int] | None = None
-        """The first free nonce of each sender that has had transactions in the journal.
+    def __init__(self, stores: Stores) -> None:
+        self._stores = stores
 
-        None until it is first needed.
-        """
-        self._lock = Lock()
+    async def keep(self, entries: Sequence[JournalEntry]) -> None:
+        """Durably store signed accesses."""
+        await self._stores.write(partial(add_entries, entries))
 
-    def keep(self, data: bytes, *, is_shown: bool) -> None:
-        """Durably store a signed access. Raise InvalidInput if it cannot be written.
+    async def nonce_after(self, sender: bytes) -> int:
+        """Return a nonce above those of a sender's waiting transactions, or 0. A database that is down is left out."""
+        found = 0
+        for store in self._stores.usable:
+            try:
+                found = max(found, await self._stores.attempt(store, partial(_nonce_after, sender)))
+            except StoreError:
+                if store in self._stores.usable:
+                    raise
+        return found
 
-        `is_shown` says whether its records are sent before the chain decides.
-        """
-        transaction = parse(data)
-        write_new(self._waiting / f"{transaction.id.hex()}{_SHOWN if is_shown else _REFUSED}", data, 0o600)
-        with self._lock:
-            if self._next_nonces is not None:
-                _note_nonce(self._next_nonces, transaction)
+    async def contradict(self, contradiction: Contradiction) -> int | None:
+        """Durably note an access for the privacy officer, and return how many wait for a review."""
+        await self._stores.write(partial(_add_contradictions, [contradiction]))
+        return await self._stores.total_if_known(contradictions.count)
 
-    def keep_reader(self, account: bytes, reader: JournalledReader) -> None:
-        """Durably note who signs with this key. Raises InvalidInput."""
-        path = self._readers / account.hex()
-        with self._lock:
-            if not path.exists():
-                write_new(path, encode(reader), 0o600)
+    # Sending
 
-    def reader(self, account: bytes) -> JournalledReader | None:
-        """Return who signs with this key, or None if an earlier release wrote their accesses."""
-        path, bytes_max = self._readers / account.hex(), limits.TRANSACTION_BYTES_MAX
-        return decode(JournalledReader, read_bounded(path, bytes_max), bytes_max) if path.exists() else None
+    async def has_any(self) -> bool:
+        """Return whether an access waits in the current store."""
+        return await self._stores.run(self._stores.current, _has_any)
 
-    def is_shown(self, transaction: Transaction) -> bool:
-        """Return whether records were sent under this waiting access."""
-        return (self._waiting / f"{transaction.id.hex()}{_SHOWN}").exists()
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Be the only process that sends from the current store, so that nonces arrive in order. Raise LockBusy."""
+        async with self._stores.current.locks.hold(_SENDING, wait_s=0):
+            yield
 
-    def has(self, transaction: Transaction) -> bool:
-        """Return whether this transaction is still waiting."""
-        return any((self._waiting / f"{transaction.id.hex()}{end}").exists() for end in (_SHOWN, _REFUSED))
+    async def backlog(self) -> "Backlog":
+        """Load the accesses that wait in the current store."""
+        store = self._stores.current
+        return Backlog(self._stores, store, await self._stores.run(store, _entries))
 
-    def drop(self, transaction: Transaction) -> None:
-        """Remove a transaction that another one has replaced."""
-        self.settle(transaction, is_allowed=True)
+    async def drain_spool(self) -> None:
+        """Move what the spool holds into the database, if that is back and no other worker is busy with the spool."""
+        stores, spool = self._stores, self._stores.spool
+        if spool is None or stores.is_degraded or not await stores.run(spool, _has_any_or_contradictions):
+            return
+        with suppress(LockBusy):
+            async with spool.locks.hold(_SENDING, wait_s=0):
+                await stores.run(stores.main, partial(_move, spool))
 
-    def waiting(self) -> list[Transaction]:
-        """Return the transactions that the chain has not decided, sorted by sender and nonce."""
-        found = list[Transaction]()
-        for path in self._files(self._waiting):
-            with suppress(FileNotFoundError):  # The chain has decided it meanwhile.
-                found.append(parse(read_bounded(path, limits.TRANSACTION_BYTES_MAX)))
-        return sorted(found, key=lambda one: (one.body.sender, one.body.nonce))
+    # Counting
 
-    def nonce_after(self, sender: bytes) -> int:
-        """Return a nonce above all those of a sender's waiting transactions, or 0 if the sender has had none.
-
-        The files are read only once per run, because a long outage leaves many of them.
-        """
-        with self._lock:
-            if self._next_nonces is None:
-                self._next_nonces = {}
-                for one in self.waiting():
-                    _note_nonce(self._next_nonces, one)
-            return self._next_nonces.get(sender, 0)
-
-    def settle(self, transaction: Transaction, *, is_allowed: bool) -> bool:
-        """Remove an access that the chain has decided. Return False if it was denied after its records were shown."""
-        shown, refused = (self._waiting / f"{transaction.id.hex()}{end}" for end in (_SHOWN, _REFUSED))
-        refused.unlink(missing_ok=True)
-        if is_allowed or not shown.exists():
-            shown.unlink(missing_ok=True)
-            return True
-        shown.rename(self._contradicted / shown.name)
-        return False
-
-    def contradict_lease(self, access_id: bytes, revoked_ms: int, last_ms: int) -> None:
-        """Durably note that a lease was used after its consent had been revoked. Raises InvalidInput."""
-        path = self._contradicted / f"{access_id.hex()}{_LEASE}"
-        if not path.exists():
-            times = f"consent revoked: {instant(revoked_ms)}\nlast answer: {instant(last_ms)}\n"
-            write_new(path, f"access: {access_id.hex()}\n{times}".encode(), 0o600)
-
-    def check(self) -> None:
-        """Raise OSError if the journal's folder is not writable."""
-        with TemporaryFile(dir=self._waiting) as file:
-            file.write(b"written")
+    def waiting(self) -> list[JournalEntry]:
+        """Return the accesses that the chain has not decided, sorted by sender and nonce within each store."""
+        return [entry for store in self._stores.usable for entry in _entries(store)]
 
     def __len__(self) -> int:
-        return sum(1 for _ in self._files(self._waiting))
+        return self._stores.total(count_entries)
 
     @property
     def shown(self) -> int:
         """The number of waiting accesses that showed records. Counting the denials too would reveal hidden records."""
-        return sum(1 for _ in self._waiting.glob(f"*{_SHOWN}"))
+        return self._stores.total(count_shown)
 
     @property
     def contradicted(self) -> int:
-        """Return the number of accesses that showed what the chain denies, which the privacy officer should review."""
-        return len([*self._files(self._contradicted), *self._contradicted.glob(f"*{_LEASE}")])
+        """The number of accesses that showed what the chain denies, which the privacy officer should review."""
+        return self._stores.total(contradictions.count)
 
-    @staticmethod
-    def _files(folder: Path) -> Iterator[Path]:
-        return (path for end in (_SHOWN, _REFUSED) for path in folder.glob(f"*{end}"))
+    async def shown_if_known(self) -> int | None:
+        """Return `shown` for a log event, or None if the store has failed."""
+        return await self._stores.total_if_known(count_shown)
 
 
-def _note_nonce(next_nonces: dict[bytes, int], transaction: Transaction) -> None:
-    body = transaction.body
-    next_nonces[body.sender] = max(next_nonces.get(body.sender, 0), body.nonce + 1)
+@dataclass(slots=True)
+class Backlog:
+    """The accesses that waited in one store at one moment, sorted by sender and nonce."""
+
+    stores: Stores
+    store: Store
+    entries: Sequence[JournalEntry]
+    has_shrunk: bool = False
+
+    async def drop(self, entries: Sequence[JournalEntry]) -> None:
+        """Remove accesses that are logged, or that others have replaced. Raise StoreError."""
+        if entries:
+            await self.stores.run(self.store, partial(_remove, entries, ()))
+            self.has_shrunk = True
+
+    async def contradict(self, entry: JournalEntry) -> int | None:
+        """Hand an access over to the privacy officer, and return how many wait for a review. Raise StoreError."""
+        await self.stores.run(self.store, partial(_remove, [entry], [Contradiction.of(entry.transaction)]))
+        self.has_shrunk = True
+        return await self.stores.total_if_known(contradictions.count)
+
+
+def add_entries(entries: Sequence[JournalEntry], store: Store) -> None:
+    """Store accesses in one transaction. Repeating it changes nothing."""
+    with store.transaction() as rows:
+        for entry in entries:
+            transaction, body = entry.transaction, entry.transaction.body
+            rows.put(_table(entry), {transaction.id: encode(_Row(transaction.data, entry.reader, entry.is_sendable))})
+            if body.nonce >= _highest(rows, body.sender)[0]:
+                rows.put(_HIGHEST, {body.sender: encode((body.nonce, transaction.id))})
+
+
+def count_entries(store: Store) -> int:
+    """Return how many accesses wait in a store."""
+    return store.count(_SHOWN) + store.count(_REFUSED)
+
+
+def count_shown(store: Store) -> int:
+    """Return how many of them showed records."""
+    return store.count(_SHOWN)
+
+
+def _entries(store: Store) -> list[JournalEntry]:
+    found = []
+    for table in _SHOWN, _REFUSED:
+        for _, data in store.all(table):
+            row = decode(_Row, data, len(data))
+            found.append(JournalEntry(parse(row.transaction), table == _SHOWN, row.reader, row.is_sendable))
+    return sorted(found, key=lambda one: (one.transaction.body.sender, one.transaction.body.nonce))
+
+
+def _remove(entries: Iterable[JournalEntry], contradicted: Iterable[Contradiction], store: Store) -> None:
+    with store.transaction() as rows:
+        contradictions.add(rows, contradicted)
+        for entry in entries:
+            transaction = entry.transaction
+            rows.delete(_table(entry), [transaction.id])
+            if _highest(rows, transaction.body.sender)[1] == transaction.id:
+                rows.delete(_HIGHEST, [transaction.body.sender])
+
+
+def _move(spool: Store, main: Store) -> None:
+    """Move the accesses in one transaction, because a sender that saw only the later ones would skip nonces."""
+    entries, contradicted = _entries(spool), contradictions.load_all(spool)
+    add_entries(entries, main)
+    _remove(entries, (), spool)
+    _add_contradictions(contradicted, main)
+    with spool.transaction() as rows:
+        contradictions.remove(rows, [one.access_id for one in contradicted])
+
+
+def _add_contradictions(contradicted: Iterable[Contradiction], store: Store) -> None:
+    with store.transaction() as rows:
+        contradictions.add(rows, contradicted)
+
+
+def _has_any(store: Store) -> bool:
+    with store.reading() as rows:
+        return rows.has_any(_SHOWN) or rows.has_any(_REFUSED)
+
+
+def _has_any_or_contradictions(store: Store) -> bool:
+    return _has_any(store) or bool(contradictions.count(store))
+
+
+def _nonce_after(sender: bytes, store: Store) -> int:
+    with store.reading() as rows:
+        return _highest(rows, sender)[0] + 1
+
+
+def _highest(rows: Rows, sender: bytes) -> tuple[int, bytes]:
+    data = rows.get(_HIGHEST, sender)
+    return (-1, b"") if data is None else decode(tuple[int, bytes], data, len(data))
+
+
+def _table(entry: JournalEntry) -> str:
+    return _SHOWN if entry.is_shown else _REFUSED

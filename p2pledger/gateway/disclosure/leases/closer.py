@@ -1,11 +1,12 @@
 """Close the leases that have ended, so that the patient's log commits to which records were shown under each.
 
-A lease's hash chain is sealed on disk before its close is sent, and forgotten only after the close has executed. Every
-step can be repeated after a crash. Under protocol versions 1 and 2 there is no close, and an ended lease is only
-forgotten.
+Any gateway closes any lease in its store, once the lease has run out or the process that opened it has died. The
+hash chain is sealed durably before the close is sent, and forgotten only after the close has executed. Every step can
+be repeated, after a crash or by two gateways at once. Under protocol versions 1 and 2 there is no close, and an ended
+lease is only forgotten.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -15,70 +16,91 @@ import trio
 
 from p2pledger import rules
 from p2pledger.client.requests import FAULTS
-from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S
+from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
+from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S
 from p2pledger.gateway.disclosure.journal.store import Journal
-from p2pledger.gateway.disclosure.leases.chains import EndedLease, LeaseChains
+from p2pledger.gateway.disclosure.leases import chains
+from p2pledger.gateway.disclosure.leases.chains import EndedLease
 from p2pledger.gateway.disclosure.leases.keeper import RETRY_S, LeaseKeeper
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
+from p2pledger.gateway.stores import Stores
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.network.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, StoreError, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
+from p2pledger.store.errors import LockBusy
+from p2pledger.store.store import Store
 
 CLOSE_EVERY_S = 30.0
 GRACE_MS = 20_000
 """How long a request that began under a lease may take after its end."""
 _START_S = 2.0
 _LATE_MS = 1_000
-_FOREVER_MS = 2**62
+_CLOSING = "closing leases"
 _log = structlog.get_logger()
 
 
 @dataclass(eq=False)
 class LeaseCloser:
-    """Closes the leases of one gateway."""
+    """Closes the leases in a gateway's store and spool."""
 
     leases: Leases
     keeper: LeaseKeeper
     journal: Journal
-    waiting: int = 0
-    """How many ended leases with answers the last round could not close."""
+    stores: Stores
+
+    @property
+    def waiting(self) -> int:
+        """How many leases with answers have ended, but are not closed yet. This blocks, and raises StoreError."""
+        return self.stores.total(chains.count_unclosed)
 
     async def close_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """End the leases of an earlier process, and then close leases in batches until cancelled."""
-        with suppress(StoreError):  # The first round reports it, and those leases also end by themselves.
-            await self._seal(_FOREVER_MS)
+        """Close leases in batches, whenever no other process is doing so, until cancelled."""
         with trio.move_on_after(_START_S):  # Otherwise the first readers would get no leases.
             await self.keeper.refresh()
         task_status.started()
         while True:
-            try:
-                await self.close_ended()
-            except (P2PLedgerError, *FAULTS) as error:
-                _log.warning("leases_not_closed", waiting=self.waiting, reason=str(error))
+            is_informed = await self.keeper.refresh()
+            for store in self.stores.usable:
+                try:
+                    with suppress(LockBusy):
+                        async with store.locks.hold(_CLOSING, wait_s=0):
+                            await self._seal_ended(store)
+                            await self._close_sealed(store, is_informed=is_informed)
+                except (P2PLedgerError, *FAULTS) as error:
+                    waiting = await self.stores.total_if_known(chains.count_unclosed)
+                    _log.warning("leases_not_closed", waiting=waiting, reason=str(error))
             await trio.sleep(CLOSE_EVERY_S if self.leases.is_ready else RETRY_S)
 
     async def close_all(self) -> None:
-        """End and close every lease, as before the gateway stops. Raises like `close_ended`."""
+        """End this process's leases, as before it stops, and close all that have ended. Raise like `close_ended`."""
         for lease in self.leases.all():
             lease.is_over = True
-        if await self._seal(_FOREVER_MS):
-            await self.close_ended()
+        await self.close_ended({self.stores.owner, self.stores.local_owner})
 
-    async def close_ended(self) -> None:
-        """Close the leases that have ended. Raise StoreError, or the error of a failed request to the node."""
-        is_informed = await self.keeper.refresh()
-        ended = await self._seal(self.leases.directory.ledger.time.now_ms() - GRACE_MS)
-        used = {one.close.access_id for one in ended if one.close.answers}
-        self.waiting = len(used)
+    async def close_ended(self, stopping: Collection[bytes] = ()) -> None:
+        """Close the leases that have ended, and those of the `stopping` owners.
+
+        Raise StoreError, or the error of a failed request to the node.
+        """
+        for store in reversed(self.stores.usable):  # Other gateways can close the database's.
+            await self._seal_ended(store, stopping)
+            if await self.stores.run(store, chains.ended_leases):
+                await self._close_sealed(store, is_informed=await self.keeper.refresh())
+
+    async def _seal_ended(self, store: Store, stopping: Collection[bytes] = ()) -> None:
+        leases = await self.stores.run(store, chains.open_leases)
+        owners = sorted({one.owner for one in leases}.difference(stopping))
+        running = {owner for owner in owners if await self.stores.is_running(store, owner)}
+        ended_by_ms = self.leases.directory.ledger.time.now_ms() - GRACE_MS
+        if ended := [one for one in leases if one.ends_ms <= ended_by_ms or one.owner not in running]:
+            await self.stores.run(store, partial(chains.seal, ended))
+
+    async def _close_sealed(self, store: Store, *, is_informed: bool) -> None:
+        ended = await self.stores.run(store, chains.ended_leases)
         if ended and not is_informed:
             raise Unavailable("our own node is not in ledger.nodes, does not answer, or does not know the gateway")
         for start in range(0, len(ended), LISTED_MAX):
-            done = await self._close(ended[start : start + LISTED_MAX])
-            await self.leases.details.with_chains(partial(LeaseChains.drop, lease_ids=done))
-            self.waiting -= len(used.intersection(done))
-
-    async def _seal(self, ended_by_ms: int) -> list[EndedLease]:
-        return await self.leases.details.with_chains(lambda chains: chains.seal(ended_by_ms))
+            await self.stores.run(store, partial(chains.drop, await self._close(ended[start : start + LISTED_MAX])))
 
     async def _close(self, ended: Sequence[EndedLease]) -> list[bytes]:
         """Send one batch of closes, and return the ids of the leases that need nothing more."""
@@ -121,7 +143,5 @@ class LeaseCloser:
         """Tell the privacy officer of answers after a revocation, which happen if our node was cut off."""
         drift_ms = self.leases.directory.ledger.epochs.charters.newest.parameters.drift_ms
         if status.revoked_ms is not None and lease.close.last_ms > status.revoked_ms + _LATE_MS + drift_ms:
-            await trio.to_thread.run_sync(
-                self.journal.contradict_lease, lease.close.access_id, status.revoked_ms, lease.close.last_ms
-            )
-            _log.error("lease_used_after_revocation", contradicted=self.journal.contradicted)
+            late = Contradiction(lease.close.access_id, lease.pid, lease.close.last_ms, status.revoked_ms)
+            _log.error("lease_used_after_revocation", contradicted=await self.journal.contradict(late))

@@ -56,6 +56,8 @@ class Lease:
     """The patient's consents as last seen. They only select how to look things up, and never allow an access."""
     case: Case
     """The facts that the policies evaluated when they allowed the lease."""
+    owner: bytes
+    """This process's id in the store that has the lease's hash chain. The lease ends when that id changes."""
     lookups: Lookups = field(default_factory=Lookups)
     version: int | None = 0
     """The lease's version as the node last reported it (see `WatchLeases`)."""

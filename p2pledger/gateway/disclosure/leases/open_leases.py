@@ -8,7 +8,6 @@ leases at the node, and `closer.py` closes them.
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 import trio
 
@@ -17,7 +16,6 @@ from p2pledger.gateway.config import LeasesSection
 from p2pledger.gateway.disclosure import rounds
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
-from p2pledger.gateway.disclosure.leases.chains import LeaseChains
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, signed_lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -82,14 +80,16 @@ class Leases:
 
     def all(self) -> list[Lease]:
         """Forget the leases that have ended, and return the others, newest last."""
-        now_ms = self.directory.ledger.time.now_ms()
-        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := _unexpired(some, now_ms)))
+        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := self._usable(some)))
         return [lease for some in self._open.values() for lease in some]
 
     def of(self, visit: Visit) -> list[Lease]:
         """Return the leases that a visit could use, before they are confirmed."""
-        found = self._open.get(visit.key, ()) if self._is_connected else ()
-        return _unexpired(found, self.directory.ledger.time.now_ms())
+        return self._usable(self._open.get(visit.key, ()) if self._is_connected else ())
+
+    def _usable(self, leases: Sequence[Lease]) -> list[Lease]:
+        now_ms, owner = self.directory.ledger.time.now_ms(), self.details.chains.stores.owner
+        return [one for one in leases if not one.is_over and now_ms < one.request.not_after_ms and one.owner == owner]
 
     @property
     def _is_connected(self) -> bool:
@@ -178,9 +178,13 @@ class Leases:
 
     async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> AccessOutcome | None:
         assert self.own is not None
-        try:  # On disk first: after a crash, every lease that the chain has must still be closed.
-            await self.details.with_chains(partial(_begin, requests))
+        chains = self.details.chains
+        store = chains.stores.current
+        try:  # Store them first: after a crash, every lease that the chain has must still be closed.
+            owner = await chains.begin([one.operation for one in requests])
         except StoreError as error:
+            if chains.stores.current is not store:  # The spool can record this answer, under a decision of its own.
+                return None
             raise RequestError(NOT_RECORDED, str(error)) from error
         asked_s = trio.current_time()
         try:
@@ -193,7 +197,7 @@ class Leases:
         ledger = self.ledgers.of(requester.keys.signing)
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
         leases = tuple(
-            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(requester, one))
+            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(requester, one), owner)
             for one in allowed
         )
         return replace(outcome, leases=leases)
@@ -205,12 +209,3 @@ class Leases:
             self._open.popitem(last=False)
         for lease in opened:
             self.on_opened(lease)
-
-
-def _begin(requests: Sequence[Request], chains: LeaseChains) -> None:
-    for one in requests:
-        chains.begin(one.operation.access_id, one.operation.not_after_ms)
-
-
-def _unexpired(leases: Sequence[Lease], now_ms: int) -> list[Lease]:
-    return [one for one in leases if not one.is_over and now_ms < one.request.not_after_ms]
