@@ -3,6 +3,7 @@
 The file is created, and upgraded from an earlier format, when it is opened.
 """
 
+import json
 import os
 import sqlite3
 import time
@@ -31,11 +32,22 @@ from p2pledger.store.sql.statements import Statement, Statements
 _DIRTY_KIB_MAX, _CACHE_KIB = 32 * 1024, 2 * 1024
 """The page cache during a write, and otherwise. SQLite syncs its journal whenever the changed pages outgrow it."""
 _HAS_TABLE = Statement("SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = :name", is_change=False)
+_ITEMS_BY_ID = "FROM items WHERE kind || '' = :kind AND id IN (SELECT value FROM json_each(:ids))"
 _creating = Lock()
+
+
+class _OnIds(Statement):
+    """A statement for `run_each` that takes all ids as one JSON array, and returns any ids as another.
+
+    Each step of SQLite gives up the GIL. With a step for each id, a busy process would keep the write lock for long.
+    """
 
 
 class SqliteStatements(Statements):
     """The statements in SQLite's dialect."""
+
+    lock_items = _OnIds(f"SELECT json_group_array(id) {_ITEMS_BY_ID}", is_change=False)
+    delete_items = _OnIds(f"DELETE {_ITEMS_BY_ID}", is_change=True)
 
     def _insert(self, table: sa.Table) -> Any:
         return sqlite.insert(table)
@@ -142,6 +154,9 @@ class SqliteConnection(Connection):
             raise self._failure(error) from error
 
     def run_each(self, statement: Statement, rows: Iterable[Mapping[str, Any]], /, **values: Any) -> list[Row]:
+        if isinstance(statement, _OnIds):
+            found = self.run(statement, ids=json.dumps([row["id"] for row in rows]), **values)
+            return [(number,) for (array,) in found for number in json.loads(array)]
         self._require_sound()
         given = ({**row, **values, **statement.constants} for row in rows)
         try:
