@@ -11,8 +11,8 @@ from pathlib import Path
 import structlog
 import trio
 
-from p2pledger.gateway.disclosure.old_journals import import_journals
 from p2pledger.gateway.bulk_enrolment import import_enrolment_position
+from p2pledger.gateway.disclosure.old_journals import import_journals
 from p2pledger.gateway.operations.export_store import import_exports
 from p2pledger.gateway.operations.subscription_store import import_subscriptions
 from p2pledger.gateway.people.changed_links import import_sweep_position

@@ -51,7 +51,7 @@ async def run(
     config, stopping = setup.config, trio.Event()
     async with open_gateway(setup) as running, trio.open_nursery() as nursery:
         if not setup.worker:
-            await nursery.start(import_at_start, setup.folder, running.stores, setup.staff_keys())
+            await nursery.start(_run_folder_jobs, setup, running)
         if running.store.is_shared:  # A file cannot speak for the gateways on other machines, so lanes stay random.
             nursery.start_soon(hold_lane, running.store.locks, running.ledger.lane)
         app, ops = public_app(setup, running, workers), ops_app(running, workers)
@@ -63,10 +63,6 @@ async def run(
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
         if not setup.worker:
-            nursery.start_soon(running.subscription_sender.notify_always)
-            if (patients := running.directory.enrolment) is not None and patients.changes is not None:
-                nursery.start_soon(patients.changes.sweep_always, patients.enrol)
-            nursery.start_soon(running.exports.clean_always)
             await nursery.start(serve_at, ops, _server_config(config.ops_listen, config, is_public=False))
             await nursery.start(_stop_at_sigterm, stopping)
         if workers is not None:
@@ -90,6 +86,16 @@ async def run(
             await workers.run_one_at_a_time(partial(_finish, running, config))
         _log.info("gateway_stopped", waiting=await running.journal.shown_if_known())
         nursery.cancel_scope.cancel()
+
+
+async def _run_folder_jobs(setup: GatewaySetup, running: RunningGateway, task_status: trio.TaskStatus[None]) -> None:
+    """Import old files, and then run the first worker's jobs, which would delete or miss what is not imported yet."""
+    await import_at_start(setup.folder, running.stores, setup.staff_keys(), task_status)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(running.subscription_sender.notify_always)
+        if (patients := running.directory.enrolment) is not None and patients.changes is not None:
+            nursery.start_soon(patients.changes.sweep_always, patients.enrol)
+        nursery.start_soon(running.exports.clean_always)
 
 
 async def _stop_at_sigterm(stopping: trio.Event, task_status: trio.TaskStatus[None]) -> None:

@@ -169,6 +169,7 @@ async def test_a_write_whose_result_is_unknown_is_recorded_as_such(
     assert (event["action"], event["outcome"], "meta" in event) == ("C", "8", False)
 
 
+@pytest.mark.usefixtures("each_database")
 async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,7 +195,6 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
     await restarted.send()
     kept = AccessDetails(place.tables).of(place.people["ann"].did)
     assert (sorted(one.records[0][:14] for one in kept), len(restarted)) == ([f"Observation/o{n}" for n in range(8)], 0)
-    restarted.close()
 
 
 @pytest.mark.usefixtures("without_leases")

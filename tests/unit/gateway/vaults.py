@@ -37,6 +37,7 @@ from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.http.auth.settings import TokensSection
@@ -51,7 +52,6 @@ from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.place import PATIENT
-from p2pledger.gateway.stores import Stores
 from tests.unit.health.world import BERG, PID
 
 SYSTEM = "urn:berg:patients"
@@ -139,8 +139,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             extra_routes=[operations, ExportHandler(exports, VAULT, urls)],
         )
         await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
-        yield VaultPlace(hospital, custodian, changes, issuer, http, base, details, store)
-        details.close()
+        yield VaultPlace(hospital, custodian, changes, issuer, http, base, details, stores.main)
         nursery.cancel_scope.cancel()
 
 
