@@ -17,7 +17,7 @@ from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 from tests.unit.gateway.test_access_details import events
 from tests.unit.gateway.test_overlay import HIV
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("each_database")]
+pytestmark = pytest.mark.slow
 SEARCH = "Observation?patient=ann"
 
 
@@ -96,6 +96,7 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journa
     assert sorted(one[:9] for one in await sentences(place)) == ["Asked, an", "Was shown", "Was shown"]
 
 
+@pytest.mark.usefixtures("each_database")
 async def test_an_access_whose_receipt_was_missed_is_not_logged_twice(place: Place) -> None:
     await outage(place)
     place.chain.run(*(one.transaction.data for one in waiting(place)))
@@ -106,7 +107,7 @@ async def test_an_access_whose_receipt_was_missed_is_not_logged_twice(place: Pla
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([Code.OK] * 3, 0)
 
 
-@pytest.mark.usefixtures("without_leases")
+@pytest.mark.usefixtures("each_database", "without_leases")
 async def test_a_second_copy_of_an_access_is_neither_logged_nor_reported_again(place: Place) -> None:
     """After a commit of unknown outcome, both the database and the spool have it."""
     place.revoke("ann", await outage(place))

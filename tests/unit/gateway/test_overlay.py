@@ -185,6 +185,7 @@ async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Pl
     place.node.is_stuck = True
     answer = await place.get("Observation?patient=ann")
     assert (ids(answer), "later" in answer.headers["warning"]) == (["pulse"], True)
+    assert not await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     assert (len(place.log("ann")), len(place.running.journal)) == (1, 1)
     place.node.is_stuck = False
     assert await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)

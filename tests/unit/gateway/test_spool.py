@@ -5,7 +5,7 @@ Most tests inject the database's faults. The last ones stop and freeze a real se
 
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -17,7 +17,9 @@ from msgspec import structs
 from p2pledger.audit.leases import check_leases
 from p2pledger.demo.gateway import free_port
 from p2pledger.gateway import serve, stores
-from p2pledger.gateway.disclosure.journal.store import count_entries
+from p2pledger.gateway.disclosure.journal import contradictions
+from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
+from p2pledger.gateway.disclosure.journal.store import Journal, count_entries
 from p2pledger.gateway.disclosure.leases import chains, closer
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.health import DATABASE_CHECK, check_gateway, ops_app
@@ -32,6 +34,8 @@ from p2pledger.store.store import Store
 from tests.alerts import shows
 from tests.postgres import PostgresServer, settings_of
 from tests.unit.gateway.place import DEFAULT_LEASES, HOUR_MS, Place, ids, observation, place_in
+from tests.unit.gateway.stores import KEYS
+from tests.unit.gateway.test_journal import ANNA, entry
 from tests.unit.gateway.test_late_reports import SEARCH, send_journal
 
 pytestmark = pytest.mark.slow
@@ -209,6 +213,25 @@ async def test_an_access_in_both_database_and_spool_is_logged_once_by_any_gatewa
             assert [count_entries(store) for store in one.running.stores.usable] == [2, 0]
             await send_journal(two, rounds=1)
         assert (len(place.log("ann")), len(one.running.journal)) == (3, 0)
+
+
+async def test_a_drain_that_is_cut_short_is_repeated(tmp_path: Path, nursery: trio.Nursery, monkeypatch) -> None:
+    monkeypatch.setattr(stores, "RETRY_S", 0.05)
+    main = FailingStore(Location(tmp_path / "gateway.db"), KEYS)
+    main.database = database = Database(main.location, is_down=True)
+    both = Stores(main, spool := Store(spool_location(tmp_path), KEYS))
+    journal, late = Journal(both), Contradiction(bytes(16), None, 2, 1)
+    await nursery.start(both.watch_always)
+    await journal.keep([entry(ANNA, 7)])
+    await journal.contradict(late)
+    for is_cut_short in True, False:
+        database.is_down = False
+        await until(lambda: not both.is_degraded)
+        database.fails_after_commit = is_cut_short
+        with pytest.raises(CommitUnknown) if is_cut_short else nullcontext():
+            await journal.drain_spool()
+    assert (journal.waiting(), count_entries(spool)) == ([entry(ANNA, 7)], 0)
+    assert [contradictions.load_all(store) for store in (main, spool)] == [[late], []]
 
 
 async def test_a_detail_in_both_database_and_spool_is_listed_once(place: Place, database: Database) -> None:
