@@ -67,6 +67,8 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
     }
     if running.upstream is not None:
         found["upstream server (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
+    if running.store.is_shared and running.label_tables.is_in_use:
+        found["label tables (labels/)"] = partial(trio.to_thread.run_sync, running.label_tables)
     return found
 
 

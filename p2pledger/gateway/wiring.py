@@ -258,6 +258,7 @@ class RunningGateway:
     lease_closer: LeaseCloser = field(kw_only=True)
     check_s: float = field(kw_only=True)
     stores: Stores = field(kw_only=True)
+    label_tables: SharedTables = field(kw_only=True)
 
     @property
     def store(self) -> Store:
@@ -347,8 +348,9 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
+        check_s = config.limits.check_s
         yield RunningGateway(
-            *running, patient, tried, lease_closer=closer, check_s=config.limits.check_s, stores=stores
+            *running, patient, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy
         )
         nursery.cancel_scope.cancel()
 

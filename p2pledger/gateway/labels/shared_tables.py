@@ -35,6 +35,8 @@ class SharedTables:
         self._policy: LabellingPolicy | str = "the database has not answered yet" if store.is_shared else own
         """The policy, or why there is none."""
         self._versions: dict[str, Version] | None = None
+        self.is_in_use = False
+        """Whether the gateway follows the tables, which it does in overlay mode."""
 
     def __call__(self) -> LabellingPolicy:
         """Return the policy in force. Raises Unavailable if it is unknown, since ours might label too little."""
@@ -72,6 +74,7 @@ class SharedTables:
     async def follow(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Load the policy, and keep it current until cancelled. The gateway logs failures of its store elsewhere."""
         await trio.to_thread.run_sync(self.load)
+        self.is_in_use = True
         task_status.started()
         while self._store.is_shared:
             await trio.sleep(FOLLOW_EVERY_S)

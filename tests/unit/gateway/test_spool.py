@@ -153,7 +153,11 @@ async def test_a_gateway_closes_the_leases_of_one_that_died_and_no_others(place:
 
 
 async def test_a_revocation_stops_every_gateway_without_the_database(place: Place, database: Database) -> None:
-    card, database.is_down = place.consent("ann"), True
+    card = place.consent("ann")
+    for machine in "one", "two":  # A gateway needs to have seen the shared label tables once.
+        async with gateway(place, database, machine):
+            pass
+    database.is_down = True
     async with gateway(place, database, "one") as one, gateway(place, database, "two") as two:
         assert await statuses(one, 2) + await statuses(two, 2) == [200] * 4
         leases = [lease for each in (one, two) for lease in each.running.lease_closer.leases.all()]
@@ -298,12 +302,14 @@ async def test_whole_gateways_read_on_while_the_server_is_frozen_or_stopped(
             while f"\np2pledger_gateway_{metric}\n" not in (await place.http.get(url)).text:
                 await trio.sleep(0.2)
 
+    async def readiness(each: Place) -> int:
+        return (await place.http.get(f"http://{each.setup.config.ops_listen}/readyz")).status_code
+
     async def read_on(each: Place) -> None:
         """Only the request that meets the failure may fail."""
         found = await statuses(each, 3)
         answered.extend(found)
-        assert found[1:] == [200, 200]
-        assert (await place.http.get(f"http://{each.setup.config.ops_listen}/readyz")).status_code == 200
+        assert (found[1:], await readiness(each)) == ([200, 200], 200)
 
     one, two = await start("one"), await start("two")
     await wait_for("store_degraded 0.0", one, two)
@@ -315,7 +321,10 @@ async def test_whole_gateways_read_on_while_the_server_is_frozen_or_stopped(
     await read_on(two)
     server.stop()
     three = await start("three")
+    assert await readiness(three) == 503, "it has never seen the shared label tables"
     server.start()
+    while await readiness(three) != 200:
+        await trio.sleep(0.2)
     await wait_for("store_degraded 0.0", one, two, three)
     answered += await statuses(three, 2)
     server.stop()
