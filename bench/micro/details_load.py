@@ -96,11 +96,12 @@ class _Released:
         return sum(one.close.answers for one in ended)
 
 
-async def _measure_release(folder: str, rounds: str, *readers: str) -> None:
+async def _measure_release(arguments: Sequence[str]) -> None:
+    folder, rounds, *readers = arguments
     recorder = _Released(Path(folder))
     await cpu_ms_per_read(recorder, LEASES_PER_DELIVERY, 1)
     print(*[await cpu_ms_per_read(recorder, int(count), int(rounds)) for count in readers])
 
 
 if __name__ == "__main__":
-    trio.run(_measure_release, *sys.argv[1:])
+    trio.run(_measure_release, sys.argv[1:])

@@ -7,14 +7,11 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import Any, Literal
 
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
-
-if TYPE_CHECKING:
-    from p2pledger.store.sql.connection import Connection
 
 Moment = Literal["before a read", "before a commit", "after a commit"]
 _KEYS = StoreKeys.derive(bytes(32), "gateway")
@@ -37,12 +34,12 @@ class FaultyStore(Store):
         super().__init__(Location(file, journal="wal"), _KEYS)
         self._admit = admit
 
-    def connect(self) -> "AbstractContextManager[Connection]":
+    def connect(self) -> AbstractContextManager[Any]:
         self._admit("before a read")
         return super().connect()
 
     @contextmanager
-    def begin(self, turn: str | None = None) -> "Iterator[Connection]":
+    def begin(self, turn: str | None = None) -> Iterator[Any]:
         self._admit("before a commit")
         with super().begin(turn) as connection:
             yield connection
