@@ -10,7 +10,7 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodia
 from p2pledger.node.home.home import Home, load_seed, replace_file
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import ConfigError, StoreError
 
 TABLE = "account key"
 
@@ -48,7 +48,7 @@ def current_account(home: Home) -> SigningKey:
     """Return the organisation's account key, or this home's if a shared database cannot tell. Raises ConfigError."""
     shared = None
     if home.config.store.url:
-        with suppress(StoreError):
+        with suppress(StoreError, ConfigError):  # `doctor` and votes must work while the store is being set up.
             shared = fetch_key(home, open_tables(home, custodian_of(home)))
     return key_in_folder(home) if shared is None else shared.instead_of(key_in_folder(home))
 

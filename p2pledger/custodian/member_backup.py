@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from p2pledger.custodian.account_key import current_account
 from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated_keys, vault_problems
 from p2pledger.custodian.backup_verdict import Verdict, require_databases, verdict_of, write_verdict
@@ -121,6 +122,10 @@ def back_up(
     _check_target(home, target, [one.root for one in gateways])
     for gateway in gateways:
         require_reachable(gateway.checked().main)
+    if home.config.store.url:
+        home.require_node()
+        note_backup_keys(home)
+        current_account(home)  # This saves a key that another machine has rotated, so that the backup has it.
     folder = target.root / datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_TIME)
     make_folder(target.root)
     with exclusive_lock(target.root / "lock", "another backup is being written"), _completed(folder) as partial:
@@ -135,7 +140,6 @@ def back_up(
         progress("copying the vault", 0, 1)
         backups = Backups(home.layout.vault_backups)
         store, names = own_store(home), set[bytes]()
-        note_backup_keys(home)
         vault_set = backups.make(store, target.root / "vault", now_ms, names)
         backups.copy_keys_to(target.keys)
         saved = load_copy(copy.folder, home.layout.organisation_keys)

@@ -28,8 +28,14 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_log_copies,
     check_last_backup,
 )
+_NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, check_last_backup)
+"""The checks that are left to the node's home, if this is a further machine's folder."""
 
 
 async def check_member(home: Home, ledger: LedgerClient | None, now_ms: int) -> list[Checkup]:
     """Run all checks, in the order in which `doctor` shows their results."""
-    return [await check(home, ledger, now_ms) for check in CHECKS]
+    return [
+        await check(home, ledger, now_ms)
+        for check in CHECKS
+        if not (home.config.vault.own_node and check in _NEED_NODE)
+    ]

@@ -45,7 +45,8 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
         roots = await trio.to_thread.run_sync(partial(committed_roots, home, SAMPLE)) or {}
         if roots or home.config.vault.gateways:
             await _check_service(health, home)
-            _check_backups(health, home, now_ms)
+            if not home.config.vault.own_node:  # Backups are made in the node's home.
+                _check_backups(health, home, now_ms)
         if roots:
             await _check_vault(health, home, roots)
         elif home.config.vault.store:  # There is no record to open yet, so list the bucket to see that it exists.

@@ -3,10 +3,15 @@
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.plurals import counted
 from p2pledger.custodian.checkup import Checkup
+from p2pledger.custodian.machines import require_same_records
+from p2pledger.custodian.service import spool
+from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
-from p2pledger.store.checks import StoreReport, examine
+from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.store.checks import StoreReport, examine, reason_and_remedy
 
 
 async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
@@ -16,7 +21,23 @@ async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) ->
     health = checkup_of(home.card.name, report)
     if report.server is not None:
         health.summary["database"] = f"{report.database}, PostgreSQL {report.server.version}"
+        if home.organisation_keys is not None:
+            await trio.to_thread.run_sync(_check_this_machine, health, home)
     return health
+
+
+def _check_this_machine(health: Checkup, home: Home) -> None:
+    """Check that this machine's keys and records belong to the shared database, and that it holds nothing back."""
+    try:
+        tables = open_tables(home, custodian_of(home))
+        require_same_records(home, tables)
+        if waiting := spool.waiting(tables):
+            health.note(
+                f"only this machine has {counted(waiting, 'log entry', 'log entries')} from an outage of the database",
+                f"keep its vault service running, and keep {home.layout.spool}, which no backup has",
+            )
+    except (ConfigError, StoreError) as error:
+        health.fail(*reason_and_remedy(error))
 
 
 def checkup_of(member: str, report: StoreReport, prefix: str = "") -> Checkup:

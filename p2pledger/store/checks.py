@@ -49,9 +49,14 @@ def examine(folder: StoreFolder) -> StoreReport:
     except StoreUnavailable as error:
         finding = StoreFinding(str(error), _UNREACHABLE if folder.server else "try again in a moment")
     except (ConfigError, StoreError, OSError) as error:
-        reason, _, remedy = str(error).partition(". ")
-        finding = StoreFinding(reason, remedy or "repair the database, or restore it from a backup")
+        finding = StoreFinding(*reason_and_remedy(error))
     return StoreReport(database, (finding,), is_usable=False)
+
+
+def reason_and_remedy(error: Exception) -> tuple[str, str]:
+    """Split a store's error message into its first sentence and the advice that follows it."""
+    reason, _, remedy = str(error).partition(". ")
+    return reason, remedy or "repair the database, or restore it from a backup"
 
 
 def _examine(folder: StoreFolder, database: str) -> StoreReport:

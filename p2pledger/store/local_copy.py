@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -66,12 +67,16 @@ class _CopyLocation(Location):
         return Location.kind(self, table)
 
 
+def local_copy_file(source: Location) -> Path:
+    """Return where this machine keeps its copy of a store."""
+    return source.file.with_name(f"{source.name}-copy.db")
+
+
 class LocalCopy(Store):
     """The copy of one store. Several processes can read it and keep it current. All calls block."""
 
     def __init__(self, source: Store, rules: CopyRules) -> None:
-        file = source.location.file.with_name(f"{source.location.name}-copy.db")
-        location = _CopyLocation(file, journal="wal", left_out=rules.left_out)
+        location = _CopyLocation(local_copy_file(source.location), journal="wal", left_out=rules.left_out)
         super().__init__(location, source.keys, lambda: source.now_ms() / 1000)
         self._source, self._rules = source, rules
         self._readers, self._counting = 0, threading.Lock()

@@ -31,6 +31,7 @@ from p2pledger.store.admin import Contents, OpenStore, Progress
 from p2pledger.store.files import leave_note, remove_side_files
 from p2pledger.store.folder import StoreFolder
 from p2pledger.store.folder_lock import shared_lock
+from p2pledger.store.local_copy import local_copy_file
 from p2pledger.store.marker import MARKER, read_marker, require_known_schema, write_marker
 from p2pledger.store.settings import Location, Server
 from p2pledger.store.sql.connection import Connection
@@ -128,6 +129,9 @@ def move_to_files(folder: StoreFolder, progress: Progress) -> list[Moved]:
             connection.run(connection.server_sql.empty_schema)
             _declare(connection, placement._replace(state="left"))
             connection.commit()
+        copy = local_copy_file(folder.main)  # Nothing would keep it current, so deleted rows would stay in it.
+        copy.unlink(missing_ok=True)
+        remove_side_files(copy)
         (folder.root / MARKER).unlink(missing_ok=True)
         sync_folder(folder.root)
         return moved

@@ -96,7 +96,12 @@ def card(session: CommandContext, target: Path) -> None:
     from p2pledger.node.genesis.ceremony import card_to_json
     from p2pledger.node.home.home import write_new
 
-    signed = member_card(session.load_home())
+    home = session.load_home()
+    if home.config.store.url and not home.founding.application:
+        from p2pledger.custodian.account_key import current_account
+
+        current_account(home)  # This saves a key that another machine has rotated.
+    signed = member_card(home)
     write_new(target, card_to_json(signed).encode())
     session.show({"member": signed.card.name, "account": signed.card.account})
 

@@ -56,6 +56,8 @@ def _check_store(setup: GatewaySetup) -> dict[str, str]:
     for one in findings:
         if not one.is_fault:
             say(f"warning: {one.reason}. To do: {one.remedy}.")
+    if setup.config.store.url and not setup.config.exports.store:
+        say("warning: bulk exports are refused, because with store.url they need exports.store.")
     faults = [f"{one.reason}. To do: {one.remedy}." for one in findings if one.is_fault]
     return {"database setup (store.url)": " ".join(faults) or "ok"} if setup.config.store.url or faults else {}
 

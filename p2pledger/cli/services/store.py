@@ -38,11 +38,12 @@ def store() -> None:
 def roles(prefix: str) -> None:
     """Print the SQL that gives the custodian service and the gateways a PostgreSQL role and schema each.
 
-    Neither role can read the other's schema. The database's administrator runs the SQL once.
+    Neither role can read the other's schema. The database's administrator runs the SQL once, such as by piping
+    it into psql.
 
     \b
     Example:
-      p2pledger store roles | psql p2pledger
+      p2pledger store roles --prefix city
     """
     from p2pledger.store.roles import OWNERS, roles_sql
 

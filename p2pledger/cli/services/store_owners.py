@@ -30,7 +30,7 @@ class StoreOwner(ABC):
 
     @abstractmethod
     def import_old_files(self, location: Location) -> None:
-        """Import the files in which earlier releases kept their state into the main store."""
+        """Import the files in which earlier releases kept their state into the database of `location`."""
 
     def require_stopped(self) -> None:  # noqa: B027 - a gateway's import notices it
         """Refuse if a service of an earlier release is running. Those of this release are noticed by their locks."""
@@ -65,6 +65,12 @@ class HomeOwner(StoreOwner):
         from p2pledger.custodian.old_files import import_old_files
 
         import_old_files(self._home, self.open(location))
+        if (self.stores.root / "notices").is_dir():
+            from p2pledger.custodian.service.database import custodian_of
+            from p2pledger.portal.notices.addresses import notices_location
+            from p2pledger.portal.notices.old_addresses import open_addresses
+
+            open_addresses(notices_location(self.stores.root, location.server), custodian_of(self._home))
 
     def require_stopped(self) -> None:
         lock = self._home.layout.vault_lock

@@ -75,6 +75,7 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
     The custodian service's database becomes a file in the copy, also if it is on a server. Raises InvalidInput,
     ConfigError, StoreError, or RootMismatch if this node's state disagrees with its chain.
     """
+    home.require_node()
     database = service_stores(home).checked().main
     require_reachable(database)
     return _copy_and_verify(home, database if database.exists() else None, folder, pace, progress)
@@ -82,6 +83,7 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
 
 def copy_node(home: Home, folder: Path, pace: Callable[[int], None], progress: Progress) -> HomeCopy:
     """Do what `copy_home` does, but leave out the custodian service's database."""
+    home.require_node()
     return _copy_and_verify(home, None, folder, pace, progress)
 
 

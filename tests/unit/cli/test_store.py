@@ -4,6 +4,7 @@ import json
 import os
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -11,6 +12,8 @@ from p2pledger.cli.services.store_owners import GatewayOwner
 from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.store import store_location
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.store.sql.schema import FORMAT
 from tests.postgres import environment_of, gateway_environment_of, settings_of
@@ -74,6 +77,17 @@ def test_a_gateway_takes_its_own_variables_and_not_those_of_a_home(tmp_path, mon
             patch.setenv(f"P2PLEDGER_GATEWAY_STORE_{name}", value)
             load_config(tmp_path)
         assert name in str(refused.value).upper() and "hunter2" not in str(refused.value)
+
+
+def test_every_store_that_follows_the_url_is_among_those_that_move(town: Town, tmp_path) -> None:
+    from p2pledger.portal.notices.addresses import NOTICES_FILE
+    from p2pledger.portal.staff.session_store import SESSIONS_FILE
+
+    home = Home.load(town.home(NAMES[2]), {})
+    names = ["office.db", home.layout.stand_in_tables(bytes(16)).name, NOTICES_FILE, SESSIONS_FILE]
+    for name in (*names, "spool.db", "office-copy.db"):
+        (tmp_path / name).write_text("data")
+    assert [one.file.name for one in replace(service_stores(home), root=tmp_path).embedded()] == names
 
 
 def test_roles_prints_sql_only_for_a_plain_name() -> None:

@@ -21,7 +21,9 @@ from p2pledger.cli.services.store_owners import GatewayOwner
 from p2pledger.custodian.restore_comparison import is_uncompared
 from p2pledger.custodian.restore_losses import check_restore, tables_of
 from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.service_folder import make_service_folder
 from p2pledger.custodian.store_checks import check_store
+from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
 from p2pledger.store import admin
 from tests.postgres import environment_of, gateway_environment_of
@@ -106,6 +108,7 @@ def test_the_data_of_0_3_0_goes_to_a_server_through_a_backup_and_back(recorded, 
     assert moved["rows"] >= len(released) > 100 and pid_of_bea(home) == BEA and is_uncompared(tables_of(home_at(home)))
     assert not trio.run(check_store, home_at(home), None, 0).findings
     waiting = gateway_contents(gateway)
+    assert not waiting.is_empty and not [*gateway.glob("subscriptions/*")]
 
     assert ["postgresql://" in one for one in member(*back_up)["databases"]] == [True, True]
     with pytest.MonkeyPatch.context() as patch:
@@ -132,3 +135,20 @@ def test_the_data_of_0_3_0_goes_to_a_server_through_a_backup_and_back(recorded, 
         del os.environ[name]
     assert released <= rows_in(home / "office.db") and pid_of_bea(home) == BEA
     assert gateway_contents(gateway) == gateway_contents(new / "gateways" / "gateway") == waiting
+
+
+@pytest.mark.system
+def test_a_second_machine_is_no_restore_and_doctor_notices_what_only_it_has(recorded, postgres):
+    member("restore", recorded / "0.3.0", "--home", recorded / "home")
+    os.environ.update(environment_of(postgres.new_schema()), P2PLEDGER_VAULT__STORE="s3://records/city")
+    run("store", "move", "--home", recorded / "home")
+    with tables_of(home_at(recorded / "home")).transaction() as rows:
+        rows.remove_backup_mark()
+    assert not trio.run(check_store, home_at(recorded / "home"), None, 0).findings
+    second = make_service_folder(home_at(recorded / "home"), recorded / "second", [Address("127.0.0.1", 1)])
+    assert pid_of_bea(second.layout.root) == BEA and not is_uncompared(tables_of(second))
+    assert "has no node" in member("backup", "--to", recorded / "backups", "--home", second.layout.root, expect=78)
+    tables_of(second).local.queue("access scopes").append([b"scope"])
+    assert "only this machine has 1 log entry" in trio.run(check_store, second, None, 0).remarks[-1].reason
+    os.environ["P2PLEDGER_VAULT__STORE"] = "s3://records/other"
+    assert "the same bucket" in trio.run(check_store, home_at(second.layout.root), None, 0).findings[0].remedy
