@@ -150,6 +150,7 @@ def serve(
     from p2pledger.portal.staff.directory import NamePublisher
     from p2pledger.portal.staff.officer.calls import OfficerCalls
     from p2pledger.portal.staff.routes import staff_routes
+    from p2pledger.portal.staff.search_log import SearchLog
     from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 
     _check_portal(portal)
@@ -174,6 +175,7 @@ def serve(
             await nursery.start(serve_portal, app, listen)
             say(f"staff: {party.base}/?staff")
             nursery.start_soon(officers.follower.follow)
+            nursery.start_soon(SearchLog(employer).store_spooled_always)
             nursery.start_soon(NamePublisher(employer, custodians, names).publish_always, routes.devices)
             await routes.devices.check_always()
 

@@ -41,7 +41,7 @@ _LEFT_OUT = frozenset(
     {
         *("access details", "access detail counts", "access details received", "access scopes"),
         *("applied ADT messages", "refused ADT messages", "scim documents", "wallet copies", "wallet copy owners"),
-        *("staff searches", "staff search lists", "staff search list lengths"),
+        *("staff searches", "staff search lists", "staff search list lengths", "recorded emergency searches"),
         *("medicine events", "medicine events begun", "medicine events declared errors"),
         *("medicine capture jobs", "medicine capture order"),
     }

@@ -11,7 +11,7 @@ from p2pledger.custodian.emergency.journal import Journal
 from p2pledger.custodian.service.database import Tables
 from p2pledger.store.errors import StoreUnavailable
 
-Kind = Literal["access scopes", "emergency reasons"]
+Kind = Literal["access scopes", "emergency reasons", "emergency searches"]
 Writer = Callable[[bytes], None]
 
 

@@ -181,6 +181,9 @@ class StaffRoutes:
     # Everybody
 
     async def _me(self, person: SignedIn, request: Request) -> object:
+        return await self.sessions.employer.tables.despite_outage(partial(self._describe, person))
+
+    async def _describe(self, person: SignedIn) -> object:
         employer, is_operator = self.sessions.employer, person.subject in self.sessions.operators
         try:
             employee = await employer.employee(person.subject)
@@ -225,8 +228,10 @@ class StaffRoutes:
         await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _OwnDevice)).account))
 
     async def _find_patient(self, person: SignedIn, request: Request) -> object:
+        call = await read_body(request, FindCall)
+        find = partial(self.charts.find, person, call)
         try:
-            return await self.charts.find(person, await read_body(request, FindCall))
+            return await (self.sessions.employer.tables.despite_outage(find) if call.purpose == "BTG" else find())
         except Unavailable as error:
             raise _for_practitioners(error) from error
 

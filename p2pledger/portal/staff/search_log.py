@@ -5,25 +5,33 @@ appended to one numbered list for every filter that matches it, so a page costs 
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import product
 
 import structlog
 import trio
 from msgspec.structs import replace
 
+from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows
 from p2pledger.portal.staff.officer.charts import patient_number
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
+from p2pledger.store.errors import StoreUnavailable
 
 _log = structlog.get_logger()
 PAGE = 50
 _REPEAT_MS = 10 * 60_000
 """For this long, a repeat of somebody's last search is not recorded. The desk's screen repeats it while it waits."""
 _SEARCHES, _LISTS, _LENGTHS = "staff searches", "staff search lists", "staff search list lengths"
+_RECORDED, _RECORDED_MS = "recorded emergency searches", 30 * 86_400_000
+"""The hashes of recent emergency searches, because the spool may deliver one twice."""
+_SPOOL_EVERY_S = 5.0
 
 
 class StaffSearch(Record, frozen=True):
@@ -44,15 +52,34 @@ class SearchLog:
     employer: Employer
 
     async def add(self, person: SignedIn, text: str, pids: Sequence[bytes], *, is_emergency: bool = False) -> None:
-        """Record a search durably, before its result is shown. If that fails, only an emergency search may continue."""
+        """Record a search durably, before its result is shown. If that fails, only an emergency search may continue.
+
+        While a shared database is down, an emergency search goes into this machine's spool.
+        """
         now_ms = self.employer.ledger().time.now_ms()
         search = StaffSearch(now_ms, person.subject, person.name, text, is_emergency, tuple(pids))
-        try:
+        if not is_emergency:
             await trio.to_thread.run_sync(self._append, search)
+            return
+        keep = partial(spool.write_or_spool, self.employer.tables, "emergency searches", encode(search))
+        try:
+            await trio.to_thread.run_sync(keep, self._append_encoded)
         except StoreError as error:
-            if not is_emergency:
-                raise
             _log.error("store_failed", error=str(error))
+
+    async def store_spooled_always(self) -> None:
+        """Run `store_spooled` periodically, until cancelled."""
+        while self.employer.tables.is_shared:
+            try:
+                with suppress(StoreUnavailable):  # The keeper of the local copy logs outages.
+                    await trio.to_thread.run_sync(self.store_spooled)
+            except StoreError as error:
+                _log.error("store_failed", error=str(error))
+            await trio.sleep(_SPOOL_EVERY_S)
+
+    def store_spooled(self) -> None:
+        """Record the searches that were spooled while the database was down. This call blocks."""
+        spool.drain(self.employer.tables, "emergency searches", self._append_encoded)
 
     async def page(self, subject: str, patient: str, start: int) -> dict[str, object]:
         """Return matching searches, newest first. An empty filter matches all. Raises Rejected(E_NOT_FOUND)."""
@@ -69,8 +96,14 @@ class SearchLog:
 
         return await trio.to_thread.run_sync(read)
 
+    def _append_encoded(self, item: bytes) -> None:
+        self._append(decode(StaffSearch, item, ROW_BYTES_MAX))
+
     def _append(self, search: StaffSearch) -> None:
         with self.employer.tables.transaction() as rows:
+            until_ms = self.employer.tables.now_ms() + _RECORDED_MS
+            if search.is_emergency and rows.increment(_RECORDED, sha256(encode(search)), expires_ms=until_ms) > 1:
+                return
             if _is_repeat(rows, search):
                 return
             key = encode(_length(rows, _list_name("", b"")))

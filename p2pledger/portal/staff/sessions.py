@@ -3,7 +3,8 @@
 Nothing is kept in memory, so any staff server of the organisation can take any step. While the database is unreachable,
 nobody has a session, because nobody can tell who has signed out. A sign-in with a second factor then yields an
 *emergency pass* instead: an encrypted cookie that lasts as long as that factor is fresh, and that is good only for
-finding a patient and opening their emergency note.
+finding a patient and opening their emergency note. Role and device are then checked against this machine's copy of the
+database.
 """
 
 import hmac
@@ -11,6 +12,7 @@ import secrets
 import time
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from functools import partial
 
 import structlog
 import trio
@@ -112,13 +114,14 @@ class StaffSessions:
             return await self._begin_session(request, person)
         except StoreError as error:
             log.error("store_failed", error=str(error))
-            is_outage = isinstance(error, StoreUnreachable)
+            is_outage = isinstance(error, StoreUnreachable) or self.employer.tables.is_down
             return self._issue_pass(person) if is_outage else _redirect_home("refused=storage")
         except Unavailable:
             return _redirect_home("refused=list")
 
     async def _begin_session(self, request: Request, person: SignedIn) -> Response:
-        if person.subject not in self.operators and await self.employer.employee(person.subject) is None:
+        employee = partial(self.employer.employee, person.subject)
+        if person.subject not in self.operators and await self.employer.tables.despite_outage(employee) is None:
             return _redirect_home("refused=role")
         await self.sign_out(request)
         session = await trio.to_thread.run_sync(self.sign_ins.begin, person, self._cookie(request, _BEGUN))

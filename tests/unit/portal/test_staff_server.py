@@ -16,6 +16,8 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.service.database import Tables
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
@@ -23,15 +25,16 @@ from p2pledger.http.client import client
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner, signed_request
 from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.record_requests import RecordRequestForm, RecordRequests
-from p2pledger.portal.staff.routes import BODY_BYTES_MAX, StaffRoutes, staff_routes
+from p2pledger.portal.staff.routes import BODY_BYTES_MAX, ChartNetwork, StaffRoutes, staff_routes
 from p2pledger.portal.staff.session_store import SESSIONS_PER_PERSON_MAX, SignIns
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, RelyingParty, SignedIn
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
 from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
+from p2pledger.store.settings import Location, Server
 from p2pledger.store.store import Store
 from p2pledger.vault.custodian_wire import PageReply, WindowContent
 from p2pledger.vault.objects import MemoryStore
@@ -103,18 +106,27 @@ class Consoles:
 
 
 @asynccontextmanager
-async def consoles_in(folder: Path, servers: int = 1, **genesis: Any) -> AsyncIterator[Consoles]:
+async def consoles_in(
+    folder: Path, servers: int = 1, database: Server | None = None, **genesis: Any
+) -> AsyncIterator[Consoles]:
+    """With a `database`, each server has a machine of its own, and shares nothing with the place's vault service."""
     async with place_in(folder, **genesis) as place, trio.open_nursery() as nursery, client(20) as http:
         port, wallet = await free_port(), place.organisation
         provider = PasswordlessProvider(f"http://127.0.0.1:{port}", "consoles", BASE + RETURN_PATH, PEOPLE)
         party = RelyingParty(BASE, await served(nursery, provider.app(), port), "consoles")
         ledger, vault = place.running.ledger.as_account(wallet.account), Vault(MemoryStore(), wallet.custodian.box)
 
-        def server() -> StaffRoutes:
-            employer = Employer(lambda: ledger, lambda: wallet, place.tables, place.folder / "staff.csv")
-            return staff_routes(employer, CodeFlow(party, http), {"root", "clerk"}, {}, vault, lambda: {"spare": 1})
+        def server(machine: Path) -> StaffRoutes:
+            machine.mkdir()
+            shared = Location(machine / "office.db", database, detects_restores=True)
+            tables = place.tables if database is None else Tables(shared, wallet.custodian)
+            employer = Employer(lambda: ledger, lambda: wallet, tables, place.folder / "staff.csv")
+            owner = place.chain.chain, wallet.organisation, wallet.custodian.box
+            notes = OwnNotes(EmergencyStore(machine / "emergency", *owner, tables=tables, has_sequences=lambda: True))
+            flow, network = CodeFlow(party, http), ChartNetwork(notes=notes)
+            return staff_routes(employer, flow, {"root", "clerk"}, {}, vault, lambda: {"spare": 1}, network=network)
 
-        yield Consoles(place, provider, [server() for _ in range(servers)])
+        yield Consoles(place, provider, [server(folder / f"machine-{number}") for number in range(servers)])
         nursery.cancel_scope.cancel()
 
 
