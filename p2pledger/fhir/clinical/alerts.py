@@ -3,7 +3,16 @@
 from typing import Literal, TypeAlias
 
 from p2pledger.fhir.clinical.codes import LOINC, SNOMED
-from p2pledger.fhir.clinical.elements import concept_text, has_code, has_icd_code, matches, objects, text, texts
+from p2pledger.fhir.clinical.elements import (
+    concept_text,
+    has_code,
+    has_icd_code,
+    matches,
+    objects,
+    text,
+    texts,
+    without,
+)
 from p2pledger.fhir.clinical.results import other_subject
 from p2pledger.fhir.spans import Resource
 
@@ -71,12 +80,9 @@ def _condition_kind(condition: Resource) -> AlertKind | None:
     def is_coded(table: str) -> bool:
         return has_code(condition, "code", f"{table}Snomed", SNOMED) or has_icd_code(condition, "code", f"{table}Icd")
 
-    def is_named(pattern: str) -> bool:
-        return matches(pattern, name) and not matches("deniedText", name)
-
-    name = concept_text(condition, "code")
-    if is_coded("pregnant") or (is_named("pregnantText") and not matches("pastText", name)):
+    name = without("deniedText", concept_text(condition, "code"))
+    if is_coded("pregnant") or matches("pregnantText", without("pastText", name)):
         return "pregnancy"
-    if is_coded("implant") or is_named("implantText"):
+    if is_coded("implant") or matches("implantText", name):
         return "implant"
-    return "flag" if is_coded("warning") or is_named("warningText") else None
+    return "flag" if is_coded("warning") or matches("warningText", name) else None

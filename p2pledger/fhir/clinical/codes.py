@@ -65,9 +65,13 @@ PATTERNS: Mapping[str, str] = {
     r"|(mechanical|prosthetic) (\w+ )?valve",
     "warningText": r"difficult (airway|intubation)|schwierige[r ]+(atemweg|intubation)|intubation difficile"
     r"|malign\w* hyperthermi|hyperthermie maligne|allerg(y|ies?|ia)\b|alergia|allergic to|anaphyla|anafila",
-    "deniedText": r"\b(no|not|non|kein\w*|nicht|pas|aucune?|nessuna?|sin|ruled out|excluded)\b",
-    "pastText": r"\b(history|previous|prior|past|after|post|test|planning|prevention|termination|loss|nach|pregressa)\b"
-    r"|ant[eé]c[eé]dent|z\. ?n\.",
+    # The parts of a name that deny something, or that put a pregnancy into the past or the future.
+    "deniedText": r"\b((no|not|non|kein\w*|nicht|pas de|aucune?|nessuna?|sin) |pas d')"
+    r"((known|bekannten?|currently|drug|food|history of) ){0,3}(?!\S+ (except|but|außer|sauf)\b)[^\s,;]+"
+    r"|(^|[,;(])[^,;(]*\b(ruled out|excluded)\b",
+    "pastText": r"(pregnancy|gravidanza) (history|test(?! positive)|planning|prevention|termination|loss|pregressa)\b"
+    r"|(\b(history|previous|prior|past|after|post(?![ -]term)|test(?! positive)|planning|prevention|termination|loss"
+    r"|nach|pregressa)\b|ant[eé]c[eé]dent|z\. ?n\.)[^,;]*",
     "pregnancyStatusText": r"^pregnancy status$",
     "criticalText": r"^(critical|panic|kritisch|critique|cr[ií]tic[oa])",
     "notPregnantText": r"^((not?|non|nicht|pas|unknown)\b|negativ)",

@@ -82,6 +82,11 @@ def matches(pattern: str, words: str) -> bool:
     return re.search(PATTERNS[pattern], words.strip(), re.IGNORECASE) is not None
 
 
+def without(pattern: str, words: str) -> str:
+    """Return a text without the parts that match one of `PATTERNS`."""
+    return re.sub(PATTERNS[pattern], " ", words, flags=re.IGNORECASE)
+
+
 def _name(concept: Resource) -> str:
     if name := text(concept, "text", "display", "coding.display"):
         return name

@@ -14,7 +14,7 @@ import type {
   Observation,
 } from 'fhir/r4'
 import { DAY_MS } from '../words'
-import { LOINC, type Pattern, SNOMED, hasCode, hasIcdCode, matches } from './codes'
+import { LOINC, SNOMED, hasCode, hasIcdCode, matches, without } from './codes'
 import type { Description, Entry } from './entries'
 import { namesOf, valuesAt } from './facts'
 import { type Some, codesOf, conceptText, joinTexts, listOf, periodText, spanOf, termOf } from './fhir'
@@ -63,11 +63,10 @@ function isAboutPregnancy({ code, valueCodeableConcept }: Observation): boolean 
 function conditionKindOf({ code }: Condition): AlertKind | undefined {
   const isCoded = (name: 'pregnant' | 'implant' | 'warning') =>
     hasCode(code, `${name}Snomed`, SNOMED) || hasIcdCode(code, `${name}Icd`)
-  const name = conceptText(code)
-  const isNamed = (pattern: Pattern) => matches(pattern, name) && !matches('deniedText', name)
-  if (isCoded('pregnant') || (isNamed('pregnantText') && !matches('pastText', name))) return 'pregnancy'
-  if (isCoded('implant') || isNamed('implantText')) return 'implant'
-  return isCoded('warning') || isNamed('warningText') ? 'flag' : undefined
+  const name = without('deniedText', conceptText(code))
+  if (isCoded('pregnant') || matches('pregnantText', without('pastText', name))) return 'pregnancy'
+  if (isCoded('implant') || matches('implantText', name)) return 'implant'
+  return isCoded('warning') || matches('warningText', name) ? 'flag' : undefined
 }
 
 /** Return the kind of alert that a record is, whether or not it is current. */

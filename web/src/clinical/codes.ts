@@ -14,6 +14,8 @@ const PATTERNS = new Map(Object.entries(tables.patterns).map(([name, source]) =>
 export const codesIn = (table: CodeTable): string[] => [...SETS.get(table)!]
 export const isIn = (table: CodeTable, code: string | undefined): boolean => SETS.get(table)!.has(code ?? '')
 export const matches = (pattern: Pattern, text: string): boolean => PATTERNS.get(pattern)!.test(text.trim())
+export const without = (pattern: Pattern, text: string): string =>
+  text.replace(new RegExp(PATTERNS.get(pattern)!, 'gi'), ' ')
 
 const codingsOf = (concepts: Some<CodeableConcept>) => listOf(concepts).flatMap((one) => listOf(one.coding))
 
