@@ -13,7 +13,7 @@ from p2pledger.fhir.clinical.elements import (
     texts,
     without,
 )
-from p2pledger.fhir.clinical.results import other_subject
+from p2pledger.fhir.clinical.results import is_about_another
 from p2pledger.fhir.spans import Resource
 
 AlertKind: TypeAlias = Literal["directive", "refusal", "flag", "pregnancy", "implant"]
@@ -28,7 +28,7 @@ ALERT_TYPES = frozenset(
 def alert_kind(resource: Resource) -> AlertKind | None:
     """Return the kind of alert that a record is, whether or not it is current."""
     kind = resource["resourceType"]
-    if kind not in ALERT_TYPES or other_subject(resource):
+    if kind not in ALERT_TYPES or is_about_another(resource):
         return None
     if kind == "Consent":
         return "directive" if is_directive(resource) else None

@@ -19,7 +19,7 @@ import type { Description, Entry } from './entries'
 import { namesOf, valuesAt } from './facts'
 import { type Some, codesOf, conceptText, joinTexts, listOf, periodText, spanOf, termOf } from './fhir'
 import { latestOf, seriesOf } from './series'
-import { otherSubjectOf } from './subjects'
+import { isAboutAnother } from './subjects'
 import { clinicalWords } from './words'
 
 /** In the order in which they are listed. */
@@ -72,7 +72,7 @@ function conditionKindOf({ code }: Condition): AlertKind | undefined {
 /** Return the kind of alert that a record is, whether or not it is current. */
 export function alertKindOf(resource: FhirResource): AlertKind | undefined {
   const type = resource.resourceType
-  if (otherSubjectOf(resource)) return undefined
+  if (isAboutAnother(resource)) return undefined
   if (type === 'Consent') return isDirective(resource) ? 'directive' : undefined
   if (type === 'Device' || type === 'DeviceUseStatement') return 'implant'
   if (!NAMED_TYPES.includes(type)) return undefined
