@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
+from p2pledger.fhir.authorship import reporter_of
 from p2pledger.fhir.clinical.allergies import allergen_of, is_negation
 from p2pledger.fhir.clinical.courses import dosages_of
 from p2pledger.fhir.clinical.elements import concept_text, objects, text, texts
@@ -42,6 +43,8 @@ def cells_of(row: SummaryRow) -> tuple[str, ...]:
 
 def _caveats(resource: Resource, product: Resource | None) -> Iterator[str]:
     """Yield what changes the meaning of a record's status."""
+    if reporter := reporter_of(resource):
+        yield "FROM THE PATIENT" if reporter == "patient" else "FROM A PROXY"
     if (intent := text(resource, "intent")) in ("proposal", "plan", "option"):
         yield f"NOT ORDERED ({intent})"
     parts = (part for one in (resource, product or {}) for part, _ in objects_in(one))
