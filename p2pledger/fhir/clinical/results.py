@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from p2pledger.fhir.authorship import reporter_of
 from p2pledger.fhir.clinical.codes import CODES, LOINC
 from p2pledger.fhir.clinical.elements import concept_text, objects, span_ms, text, texts
 from p2pledger.fhir.clinical.status import is_invalid
@@ -25,7 +26,7 @@ class ResultFacts:
     """What decides whether an Observation is among the latest of its test."""
 
     test: str
-    """Equal for observations of the same thing, at the same site of the same person."""
+    """Equal for observations of the same thing, at the same site of the same person. Her own reports stay apart."""
     kind: Literal["number", "text", "none"]
     """A pending test, or a text such as "haemolysed", does not push the last number out of the summary."""
     time_ms: float
@@ -35,7 +36,8 @@ def result_facts(observation: Resource) -> ResultFacts | None:
     """Describe an Observation, or return None if it is invalid."""
     if is_invalid(observation):
         return None
-    test = "\n".join((_code_of(observation), other_subject(observation), concept_text(observation, "bodySite")))
+    site, origin = concept_text(observation, "bodySite"), "reported" if reporter_of(observation) else ""
+    test = "\n".join((_code_of(observation), other_subject(observation), site, origin))
     span = span_ms(observation, *_DATES)
     return ResultFacts(test, _kind_of(observation), span[0] if span else -math.inf)
 

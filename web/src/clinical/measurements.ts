@@ -5,13 +5,14 @@ import { LOINC, isIn, matches } from './codes'
 import type { Badge } from './entries'
 import { dataText } from './facts'
 import { codesOf, conceptText, joinTexts, listOf, numberText, quantityText, rangeText, unitOf } from './fhir'
+import { isFromPatient } from './patient-notes'
 import { type Limits, compareWithRange, limitsOf } from './ranges'
 import { otherSubjectOf } from './subjects'
 import { clinicalWords } from './words'
 
 export interface Point { label: string; value: number; unit: string }
 export interface Measurement {
-  /** Equal for observations of the same thing, at the same site of the same person. */
+  /** Equal for observations of the same thing, at the same site of the same person. Her own reports stay apart. */
   test: string
   kind: 'number' | 'text' | 'none'
   value: string
@@ -63,7 +64,7 @@ function testOf(observation: Observation): string {
   const loinc = codings.filter((one) => one.system === LOINC).map((one) => one.code).sort()
   // Two hospitals can use one local code for different tests, so the names must agree too.
   const code = loinc.join() || `${codings[0]?.system}|${codings[0]?.code}|${conceptText(observation.code)}`
-  return [code, otherSubjectOf(observation), conceptText(observation.bodySite)].join('\n')
+  return [code, otherSubjectOf(observation), conceptText(observation.bodySite), isFromPatient(observation)].join('\n')
 }
 
 function kindOf(parts: readonly Part[]): Measurement['kind'] {
