@@ -302,3 +302,12 @@ test('a drug that was only dispensed or given is named beside the list', () => {
   const orders = described(order({ medicationCodeableConcept: { text: 'Ramipril 5 mg' } }))
   expect(unlistedDoses(orders, doses).map((one) => one.title)).toEqual(['Enoxaparin', 'Baclofen'])
 })
+
+const HERS = { meta: { tag: coded('PATRPT', 'http://terminology.hl7.org/CodeSystem/v3-ObservationValue').coding } }
+const FROM_HER = { text: 'From the patient', tone: 'warning' }
+
+test("the results in a patient's own report are labelled as hers", () => {
+  const contained = [result('K', { valueInteger: 4, meta: { tag: [{ code: 'other' }] } })]
+  const [, inner] = described({ resourceType: 'DiagnosticReport', contained, ...HERS }).flatMap(withContained)
+  expect(inner!.badges).toContainEqual(FROM_HER)
+})

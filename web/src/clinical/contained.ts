@@ -5,17 +5,22 @@ import { utf8 } from '../core/bytes'
 import { isIn } from './codes'
 import { type Entry, entryOf } from './entries'
 import { listOf } from './fhir'
+import { isFromPatient } from './patient-notes'
 import { homeOf } from './sections'
 
 const known = new WeakMap<Entry, Entry[]>()
 
-/** A result has its report's time and subject unless it has its own. A withdrawn report withdraws its results. */
+/**
+ * A result has its report's time and subject unless it has its own. A withdrawn report withdraws its results, and those
+ * in a patient's own report are hers.
+ */
 function withContext(result: Observation, report: DiagnosticReport): Observation {
   const { effectiveDateTime, effectivePeriod, issued, subject, status } = report
   const isDated = Object.keys(result).some((name) => name.startsWith('effective'))
   const context = { issued, subject, ...(!isDated && { effectiveDateTime, effectivePeriod }) }
   const given = Object.fromEntries(Object.entries(context).filter(([, value]) => value !== undefined))
-  return { ...given, ...result, ...(isIn('invalid', status) && { status: status as Observation['status'] }) }
+  const own = isFromPatient(report) ? { ...result, meta: report.meta } : result
+  return { ...given, ...own, ...(isIn('invalid', status) && { status: status as Observation['status'] }) }
 }
 
 function resultsOf(container: Entry, report: DiagnosticReport): Entry[] {
