@@ -311,3 +311,13 @@ test("the results in a patient's own report are labelled as hers", () => {
   const [, inner] = described({ resourceType: 'DiagnosticReport', contained, ...HERS }).flatMap(withContained)
   expect(inner!.badges).toContainEqual(FROM_HER)
 })
+
+test("a stop from the patient keeps its label's tone, by which the notes below the medicines choose labels", () => {
+  expect(described(order({ status: 'stopped', ...HERS }))[0]!.badges).toContainEqual(FROM_HER)
+})
+
+test("the patient's own record does not label an allergy as refuted", () => {
+  const allergy = { resourceType: 'AllergyIntolerance', code: { text: 'Penicillin' } }
+  const [recorded] = allergiesOf(described(allergy, { ...allergy, verificationStatus: coded('refuted'), ...HERS }))
+  expect(rowOf(recorded!)).not.toContain('Refuted')
+})

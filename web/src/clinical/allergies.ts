@@ -6,6 +6,7 @@ import { simplified } from './drugs'
 import type { Badge, Description, Entry } from './entries'
 import { EXPOSURE_RISK } from './facts'
 import { codesOf, conceptText, dateText, joinTexts, listOf, termOf } from './fhir'
+import { isFromPatient } from './patient-notes'
 import { clinicalWords } from './words'
 
 const told = clinicalWords
@@ -95,13 +96,13 @@ function isDeniedBy(allergy: AllergyIntolerance, negation: AllergyIntolerance): 
   return denies[denialOf(negation)!]()
 }
 
-/** Label the denials that a recorded allergy contradicts, and the allergies that another record refutes. */
+/** Label the denials that a recorded allergy contradicts, and the allergies that a clinician's record refutes. */
 export function allergiesOf(entries: readonly Entry[]): Entry[] {
   const readable = entries.filter((one) => one.isNegation !== undefined)
   const present = readable.filter((one) => one.isCurrent && !one.isNegation).map((one) => allergyOf(one)!)
   const refuted = readable
     .map((one) => allergyOf(one)!)
-    .filter((one) => codesOf(one.verificationStatus).includes('refuted'))
+    .filter((one) => codesOf(one.verificationStatus).includes('refuted') && !isFromPatient(one))
   return entries.map((entry) => {
     const own = allergyOf(entry)
     if (!own || !entry.isCurrent || entry.isNegation === undefined) return entry

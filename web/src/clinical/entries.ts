@@ -96,14 +96,15 @@ function dateOf({ resource, record }: Loaded): string {
 }
 
 function complete(plain: Entry, resource: FhirResource, index: RecordIndex<Loaded>): Entry {
-  const described = withAuthorship(describe(resource, plain, index), resource)
-  const { isCurrent, badges } = statusOf(resource)
+  const [content, { isCurrent, badges }] = [describe(resource, plain, index), statusOf(resource)]
+  // A refuted allergy must not look dangerous, whatever risk was once recorded.
+  const labels = content.badges.map((one): Badge => (isCurrent ? one : { ...one, tone: '' }))
+  const described = withAuthorship({ ...content, badges: labels }, resource)
   const [title, other, facts] = [described.title || plain.title, otherSubjectOf(resource), factsOf(resource, plain.date)]
   const parts = described.product ? [resource, described.product] : [resource]
   if (isAboutAnother(resource)) badges.unshift(warning(told.notThePatient))
   if (parts.some((one) => one.implicitRules || JSON.stringify(one).includes('"modifierExtension":'))) badges.push(warning(told.modified))
-  // A refuted allergy must not look dangerous, whatever risk was once recorded.
-  badges.push(...described.badges.map((one): Badge => (isCurrent ? one : { ...one, tone: '' })))
+  badges.push(...described.badges)
   if (hasMore(resource, plain.date, described.product)) badges.push({ text: told.more, tone: '' })
   return {
     ...plain, ...described, isCurrent, badges,
