@@ -194,6 +194,22 @@ test('the summary has every page of allergies, and names a silent hospital inste
   expect(text).not.toContain('None recorded')
 })
 
+test('the summary names a drug that was only dispensed, as the screen does', async () => {
+  const dispense = { resourceType: 'MedicationDispense', medicationCodeableConcept: { text: 'Warfarin' } }
+  const chart = new Chart()
+  await chart.add({
+    name: 'A',
+    binary: async () => null,
+    async *load(wanted) {
+      for (const { section } of wanted) {
+        yield { section, records: section === 'doses' ? [stored(dispense)] : [], coverage: 'full', hasMore: false }
+      }
+    },
+  })
+  const texts = summaryOf(chart, []).paragraphs.map((one) => one.text)
+  expect(texts.join('\n')).toContain('Recently given or dispensed, and not in this list:\nWarfarin')
+})
+
 test('wrapping loses no character, with or without spaces', () => {
   const fits = (line: string) => [...line].length <= 6
   for (const text of ['我对青霉素过敏，请注意这一点', 'لدي حساسية من البنسلين', 'a'.repeat(20)]) {

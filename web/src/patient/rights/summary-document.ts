@@ -7,7 +7,7 @@ import { type Chart } from '../../clinical/chart.svelte'
 import { completenessOf } from '../../clinical/completeness'
 import { type Badge, type Entry, dangerousFirst } from '../../clinical/entries'
 import { dateText, identityOf, joinTexts, momentText } from '../../clinical/fhir'
-import { medicinesOf, unmatchedStops } from '../../clinical/medicines'
+import { medicinesOf, unlistedDoses, unmatchedStops } from '../../clinical/medicines'
 import { noteTextOf } from '../../clinical/patient-notes'
 import { SECTIONS, SELECTORS, type Section } from '../../clinical/sections'
 import { type Series, criticalOf, latestOf, seriesOf } from '../../clinical/series'
@@ -64,6 +64,10 @@ function rowOf(entry: Entry, badges: readonly Badge[] = [], style: Paragraph['st
   ]
 }
 
+function noteOf(text: string, entries: readonly Entry[]): Paragraph[] {
+  return [...paragraph('warning', entries.length && text), ...entries.flatMap((one) => rowOf(one, [], 'related'))]
+}
+
 function latestValuesOf(series: Series): Paragraph[] {
   const { values, replaced } = latestOf(series)
   const earlier = replaced.map((one) => clinicalWords.replacedValue(one.measurement.value || clinicalWords.noValue))
@@ -81,9 +85,9 @@ function contentsOf(chart: Chart, section: Section): { rows: Paragraph[]; ended:
       rowOf(lead, badges),
       ...others.map((one) => rowOf(one, [], 'related').map((line) => ({ ...line, isIndented: true }))),
     ])
-    const stops = unmatchedStops(chart.of(section)).flatMap((one) => rowOf(one, [], 'related'))
-    const note = paragraph('warning', stops.length && clinicalWords.unmatchedStops)
-    return { rows: [...drugs.flat(2), ...note, ...stops], ended }
+    const stops = noteOf(clinicalWords.unmatchedStops, unmatchedStops(chart.of(section)))
+    const doses = noteOf(clinicalWords.unlistedDoses, unlistedDoses(chart.of(section), chart.of('doses')))
+    return { rows: [...drugs.flat(2), ...stops, ...doses], ended }
   }
   const entries = section === 'allergies' ? allergiesOf(chart.of(section)) : chart.of(section)
   const series = section === 'results' || section === 'vitals' ? seriesOf(entries) : []
