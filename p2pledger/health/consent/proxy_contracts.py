@@ -44,7 +44,6 @@ def grant(operation: ConsentGrant | ConsentGrantIf | PermissionGrant, call: Call
     """Store a consent. A limited proxy cannot name sensitive labels in what it permits (E_CAPACITY)."""
     outcome = granting.CONTRACTS[type(operation)](operation, call, state)
     terms = operation if isinstance(operation, ConsentGrant) else operation.terms
-    _require_not_frozen(call, state)
     if permits_labels(terms) and is_limited_key(terms.pid, call.author, call.time_ms, state):
         raise Refused(Code.E_CAPACITY)
     for restriction in operation.sets_aside if isinstance(operation, PermissionGrant) else ():
@@ -72,9 +71,10 @@ def block(operation: ReaderBlock, call: Call, state: StateView) -> Outcome:
 def _with_signer(
     outcome: Outcome, terms: ConsentGrant | Restrict | ReaderBlock, call: Call, state: StateView
 ) -> Outcome:
-    """Note which proxy signed a consent. Refuse a limited proxy who would use up the patient's room (E_QUOTA)."""
+    """Note which proxy signed a consent. Refuse a frozen one, and a limited one who would use up her room (E_QUOTA)."""
     if terms.capacity == "patient":
         return outcome
+    _require_not_frozen(call, state)
     signer = directory.identity_by_key(call.author, state)
     assert signer is not None, "the plain contract has found this proxy"
     writes = {**outcome.writes, state_keys.consent_signer(terms.pid, terms.consent_id): signer.did}
@@ -85,10 +85,17 @@ def _with_signer(
 
 
 def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
-    """Execute `ConsentRevoke`, unless a limited proxy sends it for a confidential consent (E_CAPACITY)."""
+    """Execute `ConsentRevoke`, unless a limited proxy sends it for a confidential consent (E_CAPACITY).
+
+    A frozen proxy cannot revoke what denies something, because that would open records (E_FROZEN).
+    """
     pid = state.get(state_keys.consent_pid(operation.consent_id))
     if pid is not None:  # First, or E_STATE would tell the proxy that she has revoked it.
         _require_say(pid, operation.consent_id, call, state)
+        if proxies.acting(pid, call.author, "consent", call.time_ms, state):
+            consent = consent_contracts.load(pid, operation.consent_id, state)
+            if consent is None or consent.terms.base == "deny" or consent.terms.exceptions:
+                _require_not_frozen(call, state)
     return paper.revoke(operation, call, state)
 
 
@@ -103,7 +110,7 @@ def restore_default(operation: DefaultRestore, call: Call, state: StateView) -> 
 
 
 def _require_not_frozen(call: Call, state: StateView) -> None:
-    """Refuse a proxy whose own key is frozen as stolen (E_FROZEN). Like a frozen patient, it can still revoke."""
+    """Refuse a proxy whose own key is frozen as stolen (E_FROZEN)."""
     if proxies.is_frozen_key(call.author, call.time_ms, state):
         raise Refused(Code.E_FROZEN)
 

@@ -100,15 +100,19 @@ def test_a_frozen_key_cannot_read_permit_or_erase_as_a_proxy(family):
     mother, guardians, until_ms = id16("mother"), (AUNT, BROTHER), family.now_ms + HOUR_MS
     commits = sorted_commits([guardian_commit(mother, salt(name), account(name)) for name in guardians])
     assert family.submit(MOTHER, GuardianSet(mother, 2, commits, 7 * DAY_MS, None, 0), family.for_her("earlier")) == OK
+    assert family.submit(ANN_KEY, ReaderBlock(id16("hers"), ANN, "patient", "person", id16("doctor"), FOREVER_MS)) == OK
     allowed = family.read(MOTHER, purpose="FAMRQT")
     freeze = Freeze(mother, until_ms, approvals(guardians, freeze_bytes(family.chain, mother, until_ms)))
     assert family.submit(BERG, freeze) == OK
     erasure = EraseRequest(id16("erasure"), ANN, "proxy", hash32("records"), 1)
     codes = [family.reads(), family.submit(MOTHER, family.for_her("later")), family.submit(MOTHER, erasure)]
     assert [*codes, family.release(allowed)] == [Code.E_FROZEN] * 4
+    lifting, closing = ConsentRevoke(id16("hers"), "withdrawn"), Restrict(id16("all"), ANN, "proxy", 0, until_ms)
+    blocking = ReaderBlock(id16("block"), ANN, "proxy", "person", id16("nurse"), until_ms)
+    assert [family.submit(MOTHER, one) for one in (lifting, closing, blocking)] == [Code.E_FROZEN] * 3
     assert family.reads(FATHER) == family.submit(MOTHER, ConsentRevoke(id16("earlier"), "withdrawn")) == OK
     family.now_ms = until_ms
-    assert family.reads() == family.submit(MOTHER, family.for_her("later")) == OK
+    assert family.reads() == family.submit(MOTHER, family.for_her("later"), lifting) == OK
 
 
 def test_only_whoever_appointed_a_proxy_decides_about_sensitive_records(family):
