@@ -3,7 +3,7 @@ import { openingsOf } from '../src/staff/openings'
 
 const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
   organisation: Uint8Array.of(organisation!),
-  reader: `Dr ${person}`,
+  person: Uint8Array.of(person!),
   pid: Uint8Array.of(pid!),
   dueMs: hour * 3_600_000,
 })
@@ -12,6 +12,13 @@ test("an opening has one reader's accesses to one patient within eight hours", (
   const others = [access(1, [2, 1, 1]), access(2, [1, 2, 1]), access(3, [1, 1, 2])]
   const openings = openingsOf([access(8), access(7), ...others, access(0), access(9)])
   expect(openings.map((some) => some.map((one) => one.dueMs / 3_600_000))).toEqual([[0, 7], [1], [2], [3], [8, 9]])
+})
+
+test('two ids are one reader only if they belong to one account, whatever their names', () => {
+  const [namesake, other] = [1, 2].map((id) => ({ ...access(id), person: Uint8Array.of(id), reader: 'Anna Meier' }))
+  const sizes = (...subjects: (string | undefined)[]) =>
+    openingsOf([namesake!, other!].map((one, at) => ({ ...one, subject: subjects[at] }))).map((one) => one.length)
+  expect([sizes(), sizes('meier', 'meier2'), sizes('meier', 'meier')]).toEqual([[1, 1], [1, 1], [2]])
 })
 
 test('an opening fits into one transaction', () => {

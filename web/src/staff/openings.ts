@@ -9,8 +9,10 @@ import { type Bytes, hex } from '../core/bytes'
 export interface EmergencyRead {
   pid: Bytes
   organisation: Bytes
-  /** The reader's name, or else the id. One person has an id for each device and each gateway. */
-  reader: string
+  /** One reader has an id for each device and each gateway. */
+  person: Bytes
+  /** The reader's account at our identity provider, if known. A name would not do: two people can share one. */
+  subject?: string
   /** The time of the access, plus the time that the consortium allows for a review. */
   dueMs: number
 }
@@ -24,7 +26,7 @@ const ACCESSES_MAX = 64
 export function openingsOf<T extends EmergencyRead>(accesses: readonly T[]): T[][] {
   const [openings, latest] = [[] as T[][], new Map<string, T[]>()]
   for (const access of accesses.toSorted((a, b) => a.dueMs - b.dueMs)) {
-    const key = [hex(access.organisation), hex(access.pid), access.reader].join()
+    const key = [hex(access.organisation), hex(access.pid), access.subject ?? hex(access.person)].join()
     const opening = latest.get(key)
     if (opening && access.dueMs - opening[0]!.dueMs < OPENING_MS && opening.length < ACCESSES_MAX) {
       opening.push(access)

@@ -12,9 +12,11 @@ from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import ROW_BYTES_MAX
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.custodian.service.log_explanations import staff_in
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.records.commitments import commit
 from p2pledger.i18n import ENGLISH, Language
+from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.officer.access_log import AccessLog, LogRow
 from p2pledger.portal.staff.officer.charts import patient_name, record_titles
 from p2pledger.primitives.codec import Record, decode, encode
@@ -36,6 +38,8 @@ class Case(Struct, frozen=True, rename="camel"):
     """Everything that is known about one access, including its review."""
 
     row: LogRow
+    subject: str | None
+    """The reader's account at our identity provider, if the reader is one of our staff."""
     patient_name: str | None
     records: list[str]
     """The records that were accessed, according to an emergency's access statement or to our gateway or vault."""
@@ -71,6 +75,7 @@ class Cases:
             findings = None if stored is None else decode(Findings, stored, ROW_BYTES_MAX)
             return Case(
                 row=row,
+                subject=subjects_by_id(tables).get(person[1]) if (person := staff_in(line)) else None,
                 patient_name=patient_name(self.vault, manifests),
                 records=self._shown_by_gateway(line) or requested,
                 reason=statement.reason if statement else None,

@@ -9,7 +9,7 @@
   import Title from '../../parts/Title.svelte'
   import Trouble from '../../parts/Trouble.svelte'
   import { shown, words } from '../../words'
-  import { withReaderNames } from '../reader-names'
+  import { withReaderSubjects } from '../reader-subjects'
   import Deletion from './Deletion.svelte'
   import Deletions from './Deletions.svelte'
   import { type Duties, fetchDuties } from './duties'
@@ -25,7 +25,7 @@
 
   async function find() {
     try {
-      duties = await withReaderNames(await fetchDuties(ledger, persona, signed), hex(persona.account))
+      duties = await withReaderSubjects(await fetchDuties(ledger, persona, signed), hex(persona.account))
       trouble = duties ? null : new Refused(Code.suspended)
     } catch (error) {
       trouble = error

@@ -10,7 +10,7 @@ import { decodeEmergencyAccess, decodeKeyOwner } from '../../core/wire/state'
 import { type Ledger } from '../../ledger'
 import { memberOf, namesOf, staffId } from '../../names'
 
-export interface Review { access: Bytes; pid: Bytes; organisation: Bytes; person: Bytes; reader: string; records: number; reason: Bytes; dueMs: number }
+export interface Review { access: Bytes; pid: Bytes; organisation: Bytes; person: Bytes; reader: string; subject?: string; records: number; reason: Bytes; dueMs: number }
 export interface Duties { reviews: Review[]; deletions: Deletion[]; provenMs: number; isCut: boolean }
 
 const byDue = (a: { dueMs: number }, b: { dueMs: number }) => a.dueMs - b.dueMs

@@ -7,16 +7,16 @@ import { ask } from './server'
 
 const idOf = ({ organisation, person }: Review) => `${hex(organisation)}-${hex(person)}`
 
-/** Ask the organisation's server for the names of colleagues who have opened the same chart. */
-export async function withReaderNames(duties: Duties | null, account: string): Promise<Duties | null> {
+/** Ask the organisation's server for the accounts of colleagues who have opened the same chart. */
+export async function withReaderSubjects(duties: Duties | null, account: string): Promise<Duties | null> {
   if (!duties) return null
   const charts = [...Map.groupBy(duties.reviews, (one) => hex(one.organisation) + hex(one.pid)).values()]
   const shared = charts.filter((some) => new Set(some.map(idOf)).size > 1).flat()
-  const names = new Map<string, string>()
+  const subjects = new Map<string, string>()
   for (const [id, { pid, access }] of new Map(shared.map((one) => [idOf(one), one]))) {
-    // Without the name, the accesses are merely reviewed apart.
+    // Without the account, the accesses are merely reviewed apart.
     const found = await ask<Case>('case', { account, pid: hex(pid), which: hex(access) }).catch(() => null)
-    if (found) names.set(id, found.row.reader)
+    if (found?.subject) subjects.set(id, found.subject)
   }
-  return { ...duties, reviews: duties.reviews.map((one) => ({ ...one, reader: names.get(idOf(one)) ?? one.reader })) }
+  return { ...duties, reviews: duties.reviews.map((one) => ({ ...one, subject: subjects.get(idOf(one)) })) }
 }
