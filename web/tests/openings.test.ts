@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { openingsOf } from '../src/staff/openings'
+import { openingsOf, reasonsOf } from '../src/staff/openings'
 
 const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
   organisation: Uint8Array.of(organisation!),
@@ -23,4 +23,9 @@ test('two ids are one reader only if they belong to one account, whatever their 
 
 test('an opening fits into one transaction', () => {
   expect(openingsOf(Array.from({ length: 70 }, () => access(0))).map((one) => one.length)).toEqual([64, 6])
+})
+
+test('an opening has each different reason once', () => {
+  const opening = [1, 2, 1].map((one) => ({ reason: Uint8Array.of(one) }))
+  expect(reasonsOf(opening)).toEqual([Uint8Array.of(1), Uint8Array.of(2)])
 })

@@ -37,3 +37,8 @@ export function openingsOf<T extends EmergencyRead>(accesses: readonly T[]): T[]
   }
   return openings
 }
+
+/** Return the different commitments to a reason in an opening. */
+export function reasonsOf(opening: readonly { reason: Bytes }[]): Bytes[] {
+  return [...new Map(opening.map(({ reason }) => [hex(reason), reason])).values()]
+}

@@ -5,7 +5,7 @@
   import { type Value } from '../../core/codec'
   import Reason from '../../parts/Reason.svelte'
   import { words } from '../../words'
-  import { openingsOf } from '../openings'
+  import { openingsOf, reasonsOf } from '../openings'
   import Case from './Case.svelte'
   import Due from './Due.svelte'
   import { type Duties } from './duties'
@@ -36,7 +36,7 @@
             <Case {account} pid={hex(one.pid)} which={hex(one.access)} omitsReason />
           {:else}
             <p>{told.reviews.access(records)} <code>{hex(one.pid)}</code>.</p>
-            <Reason commitment={one.reason} />
+            {#each reasonsOf(all) as commitment (hex(commitment))}<Reason {commitment} />{/each}
           {/if}
           {#if all.length > 1}
             <p class="note info">{told.reviews.opening(all.length, records)}</p>
