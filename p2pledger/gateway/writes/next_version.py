@@ -18,14 +18,14 @@ def next_version(earlier: ExtractedResource, sent: ExtractedResource) -> Extract
     """Return the record to store in place of `earlier`. Raises RequestError.
 
     A feed builds each version from its own data, and knows nothing of a security label that somebody has added since.
-    R4 asks servers to keep such labels, but not all do. So only a body that is an edited copy of the stored record, as
-    its `meta.versionId` shows, can remove one.
+    R4 asks servers to keep such labels, but not all do. So only a body that is an edited copy of the stored version, as
+    its `meta.versionId` shows, can remove one. With `If-Match`, the body may be a copy of any other version.
     """
     if _is_subset(sent) and not _is_subset(earlier):
         raise RequestError(_SUBSET)
     present = [*values_at(sent.resource, ["meta", "security"])]
     missing = [one for one in values_at(earlier.resource, ["meta", "security"]) if one not in present]
-    if not missing or meta_version(sent) is not None:
+    if not missing or meta_version(sent) == meta_version(earlier):
         return sent
     resource = editable(sent)
     meta = resource.get("meta", {})

@@ -230,6 +230,9 @@ async def test_an_update_loses_no_label_by_accident(place):
     for path in ("Observation/virus", "Observation?identifier=7"):
         assert (await send(place, "PUT", path, from_a_feed)).status_code == 200
         assert stored(place, "Observation/virus")["meta"]["security"] == HIV["meta"]["security"]
+    for match in ('W/"3"', "*"):
+        assert (await send(place, "PUT", "Observation/virus", from_a_feed | FIRST, **{"If-Match": match})).is_success
+        assert stored(place, "Observation/virus")["meta"]["security"] == HIV["meta"]["security"]
     part = (await place.get("Observation/virus?_elements=subject")).json()
     assert (await send(place, "PUT", "Observation/virus", part)).status_code == 422
     removal = [{"op": "remove", "path": "/meta/security"}]
