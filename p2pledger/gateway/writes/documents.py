@@ -21,7 +21,7 @@ from p2pledger.gateway.files.binary import BinaryFile, Files, compute, content_o
 from p2pledger.gateway.files.content import FileContent, Scratch
 from p2pledger.gateway.files.large_json import new_token
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE
+from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, plain_names
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
@@ -158,7 +158,8 @@ def _use_temporary_urls(entries: Sequence[_Json]) -> None:
         url = entry.get("fullUrl", "")
         if _is_created(entry) and not url.startswith("urn:uuid:"):
             entry["fullUrl"] = temporary = uuid5(NAMESPACE_URL, f"{place} {url}").urn
-            renamed |= dict.fromkeys((url, "/".join(url.split("/")[-2:])) if url else (), temporary)
+            is_copy = not url and _kind(entry) == "DocumentReference"  # It may replace the document whose id it has.
+            renamed |= dict.fromkeys(() if is_copy else plain_names(url, entry["resource"]), temporary)
     for one in (one for entry in entries for one in objects_in(entry.get("resource", {}))) if renamed else ():
         for member in ("reference", "url"):
             if isinstance(one.get(member), str):

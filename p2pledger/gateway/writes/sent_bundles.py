@@ -1,5 +1,6 @@
 """Parse the `transaction` and `batch` Bundles that clients send."""
 
+from collections.abc import Mapping
 from typing import Literal
 from uuid import NAMESPACE_URL, uuid5
 
@@ -71,14 +72,14 @@ def split_transaction(data: bytes) -> tuple[list[SentEntry], bytes | None]:
 def with_temporary_ids(data: bytes) -> bytes:
     """Return a transaction whose entries refer to its new records by `urn:uuid:` only. Raises RequestError.
 
-    A new record may also have a `fullUrl` like `Encounter/1`. A reference to that must not reach the stored record
-    with this id. The ids depend only on the request, so that a vault recognises a retry.
+    A new record may also be named like `Encounter/1`. A reference to that must not reach the stored record with this
+    id. The ids depend only on the request, so that a vault recognises a retry.
     """
     entries = _decoded(data).entry
-    created = (one.full_url for one in entries if one.request.method == "POST" and one.full_url)
-    ids = {url: uuid5(NAMESPACE_URL, url).urn for url in created if not url.startswith("urn:")}
+    names = [plain_names(one.full_url, _head(one)) if _may_create(one) else [] for one in entries]
+    ids = {name: uuid5(NAMESPACE_URL, some[0]).urn for some in names for name in some}
     named = set[str]()
-    for entry in entries if ids else ():
+    for entry, own in zip(entries, names, strict=True) if ids else ():
         try:
             resource = msgspec.json.Decoder(float_hook=msgspec.Raw).decode(entry.resource or b"{}")
         except (msgspec.DecodeError, RecursionError) as error:
@@ -86,14 +87,36 @@ def with_temporary_ids(data: bytes) -> bytes:
         base = "".join(part + "/" for part in entry.full_url.split("/")[:-2])  # Relative references start from here.
         for one in objects_in(resource):
             address = one.get("reference")
-            if url := isinstance(address, str) and next((x for x in (address, base + address) if x in ids), None):
+            if not entry.full_url and address in own:  # A copy refers to the stored record whose id it still has.
+                continue
+            if url := isinstance(address, str) and next((x for x in (base + address, address) if x in ids), None):
                 one["reference"], entry.resource = ids[url], msgspec.Raw()
-                named.add(url)
+                named.add(ids[url])
         if resource and not entry.resource:
             entry.resource = msgspec.Raw(msgspec.json.encode(resource))
-    for entry in entries:
-        entry.full_url = ids[entry.full_url] if entry.full_url in named else entry.full_url
+    for entry, own in zip(entries, names, strict=True):
+        entry.full_url = ids[own[0]] if own and ids[own[0]] in named else entry.full_url
     return msgspec.json.encode(SentBundle("transaction", entries)) if named else data
+
+
+def plain_names(full_url: str, resource: Mapping[str, object]) -> list[str]:
+    """Return the references that name a new record with no `urn:` URL. As at HAPI, they include its `Type/id`."""
+    by_id = f"{resource.get('resourceType')}/{resource['id']}" if "id" in resource else ""
+    names = () if full_url.startswith("urn:") else (full_url, "/".join(full_url.split("/")[-2:]), by_id)
+    return [*filter(None, names)]
+
+
+def _may_create(entry: SentEntry) -> bool:
+    return entry.request.method == "POST" or (entry.request.method == "PUT" and "?" in entry.request.url)
+
+
+def _head(entry: SentEntry) -> dict[str, object]:
+    """Return the type and id of an entry's resource. Raises RequestError."""
+    try:
+        members = msgspec.json.decode(entry.resource or b"{}", type=dict[str, msgspec.Raw])
+        return {name: msgspec.json.decode(members[name]) for name in ("resourceType", "id") if name in members}
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise RequestError(MALFORMED_BUNDLE) from error
 
 
 def _decoded(data: bytes) -> SentBundle:

@@ -11,6 +11,7 @@ from p2pledger.audit.access_details import action_of
 from p2pledger.gateway.formats.fhir_xml import to_json
 from p2pledger.gateway.r4 import MAINTAINABLE
 from p2pledger.wallet.consents import Scope
+from tests.mhd import created, provide
 from tests.unit.gateway.place import observation, place_in
 from tests.unit.gateway.test_access_details import details, events, references
 from tests.unit.gateway.test_overlay import HIV
@@ -280,6 +281,28 @@ async def test_a_reference_to_a_new_entry_never_reaches_a_stored_record_with_its
             assert [version for _, version in names] == ["1", "1"]
             assert stored(place, names[1][0])["encounter"] == to(names[0][0]) != to("Encounter/1")
         assert (await send(place, "POST", "Encounter", visit)).headers["location"].endswith("/_history/1")
+
+
+async def test_a_new_entry_is_also_named_by_its_own_id(place):
+    place.patient("ann", numbered("Encounter", "old", id="1"))
+    place.consent("ann")
+    result = created(observation("x", encounter=to("Encounter/1"), **ANN), "urn:uuid:1")
+    for number, (more, files) in enumerate(
+        [
+            ({}, []),
+            ({}, provide(b"scan")["entry"]),
+            ({"fullUrl": "https://app.example/fhir/Encounter/1"}, []),
+            ({"request": {"method": "PUT", "url": "Encounter?identifier=3"}}, []),
+        ]
+    ):
+        visit = created(numbered("Encounter", str(number), id="1", **ANN), "") | more
+        (_, new), (_, name), *_ = responses(
+            await send(place, "POST", "", bundle() | {"entry": [visit, result, *files]})
+        )
+        assert stored(place, name)["encounter"] == to(new) != to("Encounter/1")
+    copy = created(numbered("Encounter", "copy", id="1", partOf=to("Encounter/1"), **ANN), "")
+    ((_, name),) = responses(await send(place, "POST", "", bundle() | {"entry": [copy]}))
+    assert stored(place, name)["partOf"] == to("Encounter/1")
 
 
 async def test_the_directory_can_be_changed_unless_that_would_lift_a_label(maintained):
