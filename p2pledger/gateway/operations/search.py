@@ -130,7 +130,9 @@ class SearchPages:
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's whole chart, as far as the reader may see it."""
         _require_only(given, ("_type", TYPE_FILTER, "_since", "start", "end", *_ABOUT_THE_PAGE))
-        if (filters := type_filters_in(given)) and upstream_source(self.records) is not self.records:
+        searched = (*self.interface.chart_types, "Consent")
+        searchable = {name: one.parameters for name, one in self.interface.types.items() if name in searched}
+        if (filters := type_filters_in(given, searchable)) and upstream_source(self.records) is not self.records:
             raise RequestError(NOT_FILTERABLE)
         care_dates = [search_range(value) for name, value in given if name in ("start", "end") and value]
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]

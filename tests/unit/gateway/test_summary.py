@@ -8,6 +8,7 @@ import pytest
 
 from p2pledger.gateway.api.responses.ips import COMPOSITION_PROFILE
 from p2pledger.gateway.r4 import SHARED_TYPES
+from p2pledger.gateway.upstream.client import Upstream
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_merged_chart import cut_off
 from tests.unit.gateway.test_overlay import HIV
@@ -163,3 +164,23 @@ async def test_everything_filters_single_types_on_every_page(place: Place) -> No
     assert (first["total"], ids(second)[0], "_typeFilter" in links["self"]) == (2, "active", True)
     for refused in "Flag", "Nothing?status=a", "ServiceRequest?subject.name=A", "Task?status=a&_typeFilter=Task?code=b":
         assert (await place.get(search + refused)).status_code == 400, refused
+
+
+async def test_everything_refuses_a_filter_that_would_not_be_applied(place: Place, monkeypatch) -> None:
+    place.patient("ann")
+    place.consent("ann")
+    listed = [{"type": one} for one in ("Patient", "Condition", "Medication")]
+    listed.append({"type": "Task", "searchParam": [{"name": one, "type": "token"} for one in ("patient", "status")]})
+
+    async def capabilities(_):
+        return {"rest": [{"mode": "server", "resource": listed}]}
+
+    monkeypatch.setattr(Upstream, "capabilities", capabilities)
+    filters = {
+        "Task?status=a,b": 200,
+        "Task?status=a,Condition?code=b": 400,
+        "Task?code=a": 400,
+        "Medication?code=a": 400,
+    }
+    for one, status in filters.items():
+        assert (await place.get(f"Patient/ann/$everything?_typeFilter={one}")).status_code == status, one
