@@ -33,6 +33,7 @@ _CONFIDENTIALITY = coding_of("R")["system"]
 _FHIR_ROOT = re.compile(
     rb"""<(?:\w+:)?[A-Z]\w+\s[^<>]*?xmlns(?::\w+)?\s*=\s*["']%s["']""" % re.escape(FHIR_NAMESPACE.encode())
 )
+_COMMENT = re.compile(rb"<!--.*?(?:-->|\Z)", re.DOTALL)
 _ROOT_BYTES = 64 * 1024
 
 
@@ -91,7 +92,8 @@ def examine_start(start: bytes) -> Findings | None:
 def _looks_like_fhir(start: bytes) -> bool:
     """Return whether a file with these first bytes is a FHIR resource, in JSON or XML and in any encoding."""
     if looks_like_xml(start):
-        return not names_cda_root(start) and _FHIR_ROOT.search(start[:_ROOT_BYTES].replace(b"\0", b"")) is not None
+        head = _COMMENT.sub(b"", start[:_ROOT_BYTES].replace(b"\0", b""))  # A converter may name its source there.
+        return not names_cda_root(head) and _FHIR_ROOT.search(head) is not None
     is_object = start[:1024].lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n").startswith(b"{")
     return is_object and b'"resourceType"' in start.replace(b"\0", b"")
 

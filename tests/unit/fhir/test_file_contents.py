@@ -94,6 +94,7 @@ CASES = {
     "FHIR in UTF-16": (fhir_document(confidentiality="R").decode().encode("utf-16"), "R"),
     "ordinary FHIR XML": (xml_document('<confidentiality value="N"/><title value="Letter"/>'), ""),
     "FHIR XML mark": (xml_document('<confidentiality value="R"/>'), "R"),
+    "FHIR XML made from CDA": (xml_document('<!-- from <ClinicalDocument> --><confidentiality value="R"/>'), "R"),
     "FHIR XML label": (
         xml_document(f"<meta><security>{coding(f'urn:oid:{ACT_CODE}', 'ETH')}</security></meta>"),
         "ETH",
