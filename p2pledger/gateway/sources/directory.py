@@ -24,7 +24,7 @@ from p2pledger.gateway.search.references import comma_lists, filters_for, name_o
 from p2pledger.gateway.upstream.charts import place, read_if_exists, search_type
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.gateway.upstream.ownership import mentioned_patients, refers_to_a_chart
+from p2pledger.gateway.upstream.ownership import mentioned_patients, refers_to_a_chart, refers_to_a_visit
 from p2pledger.http.errors import RequestError
 
 _PRESCRIPTIONS = ("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration")
@@ -54,6 +54,7 @@ class DirectoryRecords:
         placed = await place(self.upstream, doubtful)
         unowned, personal = {*map(id, placed.in_directory)}, {id(one.item) for one in placed.in_charts}
         items = [one for one in found.items if one.resource_type in DIRECTORY or id(one) in unowned]
+        personal |= {id(one) for one in items if id(one) not in unowned and refers_to_a_visit(one)}
         results = await self.split_unowned([one for one in items if id(one) not in personal])
         labelled = [*results.labelled, *(one for one in items if id(one) in personal)]
         return DirectoryResults(results.public, labelled, (*found.warnings, *results.warnings))

@@ -65,6 +65,11 @@ def refers_to_a_chart(upstream: Upstream, item: ExtractedResource) -> bool:
     return any(name and name[0] != "Group" for name in anchors(upstream, item))
 
 
+def refers_to_a_visit(item: ExtractedResource) -> bool:
+    """Return whether a record names a visit or an episode, even by number. These always have a patient."""
+    return any(kind in ("Encounter", "EpisodeOfCare") for kind, _ in item.derived(RecordLinks.of).references)
+
+
 def needs_no_patient(upstream: Upstream, item: ExtractedResource) -> bool:
     """Return whether a record that concerns no patient belongs to the directory."""
     subject = target_of(next(values_at(item.resource, ["subject", "reference"]), None), upstream.base)

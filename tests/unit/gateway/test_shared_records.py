@@ -167,6 +167,8 @@ async def test_a_directory_record_that_names_a_patient_is_shown_only_beside_her_
         "hers": ref("Patient/ann"),
         "his": ref("Patient/ben"),
         "by-stay": ref("Encounter/stay-ben"),
+        "by-number": {"type": "Encounter", "identifier": {"system": "urn:example:visits", "value": "77"}},
+        "by-other-stay": ref("https://elsewhere.example/Encounter/1"),
         "by-name": {"type": "Patient", "display": "Ben"},
         "by-url": ref("https://elsewhere.example/Patient/1"),
         "free": ref("Organization/city"),
