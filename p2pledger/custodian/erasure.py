@@ -123,7 +123,8 @@ def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
 def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> list[RecordRef]:
     """Return the other copies and versions of these records, and their files. Raises like `Vault.chart`."""
     manifests = list(vault.chart(pid))
-    files, holding = attached_files(vault, manifests), records_of_files(manifests)
+    holding = records_of_files(manifests)
+    files = attached_files(vault, manifests) if holding else {}
     contents = {held for ref in refs for file in files.get(ref, ()) for held in holding.get(file, ())}
     chart = [
         (manifest.ref(entry.index), copies_of(entry), sources.get(entry.index, ""))

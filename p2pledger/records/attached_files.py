@@ -22,8 +22,6 @@ AttachedFiles: TypeAlias = Mapping[RecordRef, frozenset[str]]
 def attached_files(vault: Vault, manifests: Sequence[Manifest]) -> AttachedFiles:
     """Return the files that any version of a record in a chart points to. Raises StoreError."""
     found = dict[RecordRef, frozenset[str]]()
-    if not any(entry.resource_type == "Binary" for manifest in manifests for entry in manifest.entries):
-        return found
     for manifest in manifests:
         links = manifest.links
         for entry in manifest.entries:

@@ -59,6 +59,12 @@ def test_a_file_that_arrives_after_the_exclusion_is_excluded(chart, arriving, na
     assert [later.decided(granted, *later.found(f"Binary/{one}")) for one in (name, "other")] == [False, True]
 
 
+def test_the_first_file_of_a_chart_is_excluded_if_it_arrives_after_the_exclusion():
+    granted = Chart([letter("letter", "Binary/late")]).granted(permit(deny(**LETTER)))
+    later = Chart([file("late"), file("other")], held=[granted])
+    assert [later.decided(granted, *later.found(f"Binary/{one}")) for one in ("late", "other")] == [False, True]
+
+
 def test_a_file_is_found_by_its_place_in_a_bundle(tmp_path):
     url = "urn:uuid:00000000-0000-4000-8000-000000000001"
     entries = [{"resource": letter("letter", url)}, {"fullUrl": url, "resource": file("scan")}]
