@@ -33,7 +33,7 @@ def no_operation(name: str) -> RequestError:
 
 
 def require_type(segment: str) -> None:
-    """Raise RequestError if the first segment of a path is no type, but asks something of the whole server."""
+    """Raise RequestError if a path starts with a system-level operation, `_history` or `_search` instead of a type."""
     if segment.startswith("$"):
         raise no_operation(segment[1:])
     if segment in ("_history", "_search"):

@@ -86,8 +86,9 @@ class ChartPlace(msgspec.Struct, rename="camel"):
     hospital: str
     pid: str | None = None
     absence: Literal["none", "doubtful", "unlinked", "unconnected"] | None = None
-    """Why there is no pid. `none` and `doubtful` are the hospital's answers, as in `ChartFound`. It was not asked if
-    `unlinked`, for lack of a shared identifier, or if `unconnected`, for lack of its address."""
+    """The reason why the patient's id at this hospital is unknown. `none` and `doubtful` are the hospital's answers, as
+    in `ChartFound`. The other two mean that the hospital was not asked: `unlinked` because the patient has no
+    identifier that both hospitals use, and `unconnected` because this server does not have the hospital's address."""
     is_in_vault: bool = True
     gateway: Literal["own", "member", "unconnected"] | None = None
     """Set if the hospital's FHIR server may have records. It is `unconnected` if this server cannot ask for them."""

@@ -1,7 +1,7 @@
-"""Search the upstream server behind another member's gateway, for a practitioner whose key is in a browser.
+"""Let a practitioner search another member's FHIR server from the staff console, through that member's gateway.
 
-This server takes the part of the reader's gateway in `http/federation_wire.py`, so an organisation needs no gateway of
-its own to read there. The browser signs each step, and only the browser can decrypt the records.
+The portal acts as the reader's gateway in the protocol of `http/federation_wire.py`, so the reader's organisation needs
+no gateway of its own. The practitioner's key stays in the browser, which signs each step and decrypts the records.
 """
 
 from collections.abc import Mapping
