@@ -99,6 +99,9 @@ def _statuses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         if _is_hidden(judge, exchange, name):
             yield _finding("write touches record", exchange, exchange.state.current.get(name))
     action, record = "c" if isinstance(query, queries.Create) else "d" if query.how == "delete" else "u", query.record
+    if isinstance(query, queries.Create) and query.unless and not exchange.written:
+        # The body was discarded, so the scopes have to cover the record that the condition found.
+        record = next((one for one in exchange.state.current.values() if one.number == query.unless), record)
     if action == "d" and judge.views(exchange)[-1].labels(exchange.state.current[record.name]).sure:
         yield _finding("sensitive record deleted", exchange, record)
     if not any(
