@@ -9,6 +9,7 @@ import { dosagesText } from '../src/clinical/dosage'
 import { dateText, momentText, quantityText } from '../src/clinical/fhir'
 import { type SafeNode, safeTree } from '../src/clinical/html'
 import { medicinesOf, unlistedDoses } from '../src/clinical/medicines'
+import { attributedTitle } from '../src/clinical/patient-notes'
 import { criticalOf, linesOf, seriesOf, trendOf } from '../src/clinical/series'
 import { described, entriesFrom, recordOf, rowOf } from './entries'
 
@@ -320,4 +321,10 @@ test("the patient's own record does not label an allergy as refuted", () => {
   const allergy = { resourceType: 'AllergyIntolerance', code: { text: 'Penicillin' } }
   const [recorded] = allergiesOf(described(allergy, { ...allergy, verificationStatus: coded('refuted'), ...HERS }))
   expect(rowOf(recorded!)).not.toContain('Refuted')
+})
+
+test('the banner says that a denial of allergies comes from the patient', () => {
+  const denial = { resourceType: 'AllergyIntolerance', code: { text: 'No known allergies' } }
+  const titles = described(denial, { ...denial, ...HERS }).map(attributedTitle)
+  expect(titles).toEqual(['No known allergies', 'No known allergies (From the patient)'])
 })

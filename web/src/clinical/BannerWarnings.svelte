@@ -4,13 +4,14 @@
   import { completenessOf } from './completeness'
   import { getSummary } from './context'
   import { dangerousFirst, isDangerous } from './entries'
+  import { attributedTitle } from './patient-notes'
   import { clinicalWords } from './words'
 
   const told = clinicalWords
   const summary = getSummary()
   const allergies = $derived(summary.chart.of('allergies').filter((one) => one.isCurrent))
   const present = $derived(allergies.filter((one) => !one.isNegation).sort(dangerousFirst))
-  const titlesOf = (entries: typeof allergies) => [...new Set(entries.map((one) => one.title))]
+  const titlesOf = (entries: typeof allergies) => [...new Set(entries.map(attributedTitle))]
 
   /** The count and the doubt come before the names, because a narrow screen cuts off the end. */
   function lineOf(section: 'allergies' | 'alerts', names: string[], denials: string[] = []): string {

@@ -40,6 +40,12 @@ export function noteTextOf(resource: FhirResource | null): string | undefined {
   return text.startsWith(`${title}\n\n`) ? text.slice(`${title}\n\n`.length) : text
 }
 
+/** Return a record's title, which says so if the record comes from the patient or her proxy. */
+export function attributedTitle({ title, resource }: { title: string; resource: FhirResource | null }): string {
+  if (!resource || !isFromPatient(resource)) return title
+  return `${title} (${hasMark(resource, FROM_PATIENT) ? clinicalWords.fromPatient : clinicalWords.fromProxy})`
+}
+
 /** Mark what comes from the patient. A note's title is ours, so her words appear only as a quotation below it. */
 export function withAuthorship(described: Description, resource: FhirResource): Description {
   if (!isFromPatient(resource)) return described
