@@ -20,7 +20,7 @@ from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.export import export_from_reply, write_export
 from p2pledger.client.guardian_status import GuardianStatus, decode_guardian_status
-from p2pledger.client.links import Links, Node, named
+from p2pledger.client.links import Links, Node, named, require_trio
 from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice, ShareReplies, ask_all
@@ -109,11 +109,13 @@ async def open_ledger(
     Pass `epochs` to reuse the validator sets that are already known, or to cache them in a file. To act for many
     accounts, use `LedgerClient.as_account`. Exceptions from the `async with` body propagate unwrapped.
     """
+    require_trio("open_ledger")
+    patience = patience or ClientTimeouts()
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
-        links = Links(nursery, founding.chain, named(nodes, founding), account, transport)
+        links = Links(nursery, founding.chain, named(nodes, founding), account, transport, patience.idle_s)
         try:
-            yield LedgerClient(founding, links, account, patience or ClientTimeouts(), now_s, epochs)
+            yield LedgerClient(founding, links, account, patience, now_s, epochs)
         except Exception as error:  # a nursery would wrap it into a group
             failure = error
         nursery.cancel_scope.cancel()

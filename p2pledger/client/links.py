@@ -39,6 +39,15 @@ def named(nodes: Sequence[Node], founding: VerifiedGenesis) -> list[Node]:
     return [replace(node, name=founding.names.get(node.key, node.name)) for node in nodes]
 
 
+def require_trio(function: str) -> None:
+    """Raise RuntimeError, naming what to use instead, unless the caller runs under trio."""
+    if not trio.lowlevel.in_trio_run():
+        raise RuntimeError(
+            f"{function} runs only under trio. Under asyncio, use p2pledger.aio.connect(), and in blocking code "
+            "p2pledger.connect()"
+        )
+
+
 class Links:
     """Connections to the nodes of one ledger on behalf of one account."""
 
@@ -49,12 +58,13 @@ class Links:
         nodes: Sequence[Node],
         account: SigningKey,
         transport: Transport = TLS_OVER_TCP,
+        idle_s: float = math.inf,
     ) -> None:
         """Raises InvalidInput if `nodes` is empty or lists a node twice."""
         if not nodes or len({node.key for node in nodes}) != len(nodes):
             raise InvalidInput(f"got {len(nodes)} nodes to connect to; give at least one, and no duplicates")
         self._account = account
-        self._sessions = Sessions(nursery, chain, nodes, account, transport)
+        self._sessions = Sessions(nursery, chain, nodes, account, transport, idle_s)
 
     def as_account(self, account: SigningKey) -> "Links":
         """Return a view of the same connections for another account."""

@@ -130,6 +130,11 @@ class Asker:
         self._links.demote(node)  # Later requests should not wait for it again.
         raise trio.TooSlowError
 
+    async def ask_once(self, node: Node, request: Question) -> Reply:
+        """Return one node's unverified reply, even if it is a Failure. Raises one of `FAULTS`."""
+        with trio.fail_after(self._patience.silence_s):
+            return await self._links.call(node, request)
+
     async def checked(self, node: Node, check: Callable[[], A]) -> A:
         """Verify a node's reply with `check`, and return the result of `check`.
 

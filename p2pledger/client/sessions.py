@@ -2,18 +2,22 @@
 
 The connections are opened with one account's key and carry the requests of all accounts. Nodes of release 0.1.0 do not
 support that, so with them each account gets its own connection.
+
+A node limits the sessions of each account. When other clients of the key hold them all, a connection is opened with a
+throwaway key instead, and carries the account's requests at the lower rate of an unregistered client.
 """
 
+import math
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import trio
 
 from p2pledger.network.api import GetAccount, Question, Reply, SubmitMany
-from p2pledger.network.connection import ClientConnection, connect
+from p2pledger.network.connection import AccountSessionsFull, ClientConnection, connect
 from p2pledger.network.transport import Transport
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable
@@ -32,6 +36,8 @@ _RETRY_S = 30.0
 """How long a node that was unreachable is only asked if the others do not suffice."""
 _UPGRADE_S = 600.0
 """How long to wait before trying a shared connection again with a node that did not support it."""
+_OVERFLOW_IDLE_S = 1.0
+"""How long an unused connection with a throwaway key stays open. The next one tries the account's own key again."""
 
 
 @dataclass(slots=True, eq=False)
@@ -39,13 +45,20 @@ class _Lane:
     connection: ClientConnection
     scope: trio.CancelScope
     calls: int = 0
+    was_used: bool = False
 
 
 class Sessions:
     """The connection pool for one ledger. Each connection runs in the given nursery."""
 
     def __init__(
-        self, nursery: trio.Nursery, chain: ChainId, nodes: Sequence["Node"], account: SigningKey, transport: Transport
+        self,
+        nursery: trio.Nursery,
+        chain: ChainId,
+        nodes: Sequence["Node"],
+        account: SigningKey,
+        transport: Transport,
+        idle_s: float = math.inf,
     ) -> None:
         self.nodes = tuple(nodes)
         self.first = 0
@@ -62,6 +75,7 @@ class Sessions:
         self._chain = chain
         self._account = account
         self._transport = transport
+        self._idle_s = idle_s
         self._lanes: dict[tuple[NodeId, bytes], list[_Lane]] = {}
         """Connections by node and account, least recently used first."""
         self._opening = defaultdict["Node", trio.Lock](trio.Lock)
@@ -137,6 +151,7 @@ class Sessions:
             yield lane.connection
         finally:
             lane.calls -= 1
+            lane.was_used = True
 
     def _free_lane(self, node: "Node", account: SigningKey) -> _Lane | None:
         place = (node.key, account.public)
@@ -187,8 +202,17 @@ class Sessions:
         self, address: tuple[str, int], key: NodeId, account: SigningKey, task_status: trio.TaskStatus[_Lane]
     ) -> None:
         with trio.CancelScope() as scope:
-            opened = connect(*address, key, account, self._chain, self._transport)
-            async with opened as connection:
+            async with AsyncExitStack() as stack:
+                opened, idle_s = connect(*address, key, account, self._chain, self._transport), self._idle_s
+                try:
+                    connection = await stack.enter_async_context(opened)
+                except AccountSessionsFull:
+                    carrier, idle_s = SigningKey(self._transport.random_bytes(32)), _OVERFLOW_IDLE_S
+                    opened = connect(*address, key, carrier, self._chain, self._transport)
+                    connection = await stack.enter_async_context(opened)
+                    connection.default_account = account
                 self.has_connected = True
-                task_status.started(_Lane(connection, scope))
-                await trio.sleep_forever()
+                task_status.started(lane := _Lane(connection, scope, was_used=True))
+                while lane.calls or lane.was_used:
+                    lane.was_used = False
+                    await trio.sleep(idle_s)

@@ -1,16 +1,18 @@
 """Sign and submit one account's transactions, and wait for their receipts.
 
 `submit` accepts only proven receipts. If a node times out, disconnects or sends an invalid proof, the same bytes are
-sent through f + 1 other nodes, at least one of which is honest. The nonce ensures that they execute at most once.
+sent through f + 1 other nodes, at least one of which is honest. The nonce ensures that they execute at most once, and
+operations get a new nonce only when their transaction provably cannot execute (`nonce_proofs`).
 `submit_all` sends hundreds of transactions per request, and trusts the node's results unless proofs are requested. In
 both cases, one node's rejection is checked with other nodes (see `NodeErrors`).
 """
 
+import secrets
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeAlias
+from typing import Protocol, TypeAlias
 
 import trio
 
@@ -21,12 +23,14 @@ from p2pledger.client.bulk import BulkSubmission, UnprovenOutcome, UnprovenResul
 from p2pledger.client.commit_tracing import trace_commits
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node
+from p2pledger.client.nonce_proofs import NonceProofs, Verdict
 from p2pledger.client.nonces import AllNonces, Lane, NonceAllocator
 from p2pledger.client.requests import FAULTS, Asker, NodeErrors
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.transaction_time import ChainTime
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_receipt
-from p2pledger.network.api import Accepted, AwaitReceipt, ReceiptReply, Submit
+from p2pledger.health.deployed.calls import ContractCall
+from p2pledger.network.api import Accepted, AccountReply, AwaitReceipt, GetAccount, ReceiptReply, Submit
 from p2pledger.network.tracing import call_span
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
@@ -38,8 +42,8 @@ _ID = 0
 """A placeholder request id. The connection assigns the real one."""
 _ANCHORS_MAX = 8
 _PROOFS_AT_ONCE = 64
-_TRIES_MAX = 8
-"""How many nonces to try when another process with the same key keeps using them first."""
+_RIVAL_S = 1.0
+"""How long a node waits for the transaction that holds our nonce, before we send ours again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +63,23 @@ Outcome: TypeAlias = Receipt | UnprovenOutcome
 Settled = Callable[[int, Outcome], None]
 
 
+class Attempts(Protocol):
+    """The record of what has been signed for one submission. Whoever stores it can resume the submission safely."""
+
+    signed: Sequence[bytes]
+    """The transactions that may have executed, oldest first. They all have one nonce, so at most one executes."""
+
+    async def replace(self, signed: Sequence[bytes]) -> None:
+        """Store transactions before they are sent. If somebody else has changed the record, adopt theirs instead."""
+
+
+class _UnstoredAttempts:
+    signed: Sequence[bytes] = ()
+
+    async def replace(self, signed: Sequence[bytes]) -> None:
+        self.signed = signed
+
+
 class Submitter(Asker):
     """The submission logic of `LedgerClient`. Calls may run concurrently."""
 
@@ -76,7 +97,8 @@ class Submitter(Asker):
         super().__init__(founding, links, account, patience, epochs)
         self.time = ChainTime(self, now_s)
         numbers = lane or AllNonces()
-        self._numbers = NonceAllocator(self, self.time.ask, patience.silence_s, numbers)
+        self._numbers = NonceAllocator(self, self.time.ask, numbers)
+        self._proofs = NonceProofs(self)
         self._anchors: deque[Anchor] = deque(maxlen=_ANCHORS_MAX)
         """Recently verified anchors. A block's receipts share one anchor, and checking its signatures is slow."""
         self._in_flight = trio.Semaphore(numbers.width)
@@ -84,16 +106,58 @@ class Submitter(Asker):
     async def submit(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> Receipt:
         """Sign and submit a transaction, and return its proven receipt.
 
-        If another process has used the nonce, the transaction is signed again with a new one.
+        Any number of clients can share a key. If another has provably used the nonce, the transaction is signed again.
 
         Raises Refused(code) if the transaction executed and failed, Rejected(code) if the nodes did not accept it, and
         Unavailable if no receipt was proven in time. After Unavailable, it may still execute until it expires.
         """
-        async with self._in_flight:
-            receipt = await self._send_anew(operations, cosigners)
+        receipt = await self.submit_once(_UnstoredAttempts(), *operations, cosigners=cosigners)
         if receipt.code != Code.OK:
             raise refusal_of(receipt.code)
         return receipt
+
+    async def submit_once(
+        self, attempts: Attempts, *operations: Record, cosigners: Sequence[SigningKey] = ()
+    ) -> Receipt:
+        """Begin or resume a submission, and return its proven receipt, even if it failed. Raises like `send`.
+
+        However often this is called with the same stored `attempts`, the operations execute at most once.
+        """
+        deadline, collisions = trio.current_time() + self._patience.total_s, 0
+        # Built-in operations can see their cosigners, so only a random expiry tells equal ones apart.
+        early_ms = secrets.randbelow(1 + int(self._patience.expiry_s * 100))
+        sign_with = partial(self._signed, operations=operations, cosigners=cosigners, early_ms=early_ms)
+        async with self._in_flight:
+            receipt = await self._send_until_decided(attempts, sign_with, deadline) if attempts.signed else None
+            while receipt is None:
+                if collisions and trio.current_time() >= deadline:
+                    raise Unavailable(
+                        f"other clients of this key took {collisions} nonces first; nothing was executed, so try again"
+                    )
+                nonce = await self._numbers.lease(collisions)
+                try:
+                    await attempts.replace([data := sign_with(nonce)])
+                    receipt = await self._send_until_decided(attempts, sign_with, deadline)
+                finally:
+                    self._numbers.release(nonce if receipt is not None and data in attempts.signed else None)
+                collisions += 1
+        if receipt.code == Code.OK:
+            self._proofs.note_success(receipt.executed.receipt)
+        return receipt
+
+    async def look_up(self, signed: Sequence[bytes]) -> Receipt | Verdict:
+        """Return the proven receipt of one of `Attempts.signed`, or else a verdict. Nothing is submitted.
+
+        Raises one of `FAULTS` if no node answers.
+        """
+        attempts = parse_all(list(signed))
+        fate = await self._proofs.fate(attempts)
+        if isinstance(fate, Verdict):
+            if fate is Verdict.OPEN:
+                await self.ask_unverified(GetAccount(_ID), AccountReply)  # An outage is not an open transaction.
+            return fate
+        question = AwaitReceipt(_ID, fate.body.sender, fate.body.nonce, True, int(self._patience.silence_s * 1000))
+        return await self.ask(question, ReceiptReply, lambda reply: self._verified(reply, fate))
 
     async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:
         """Return a transaction signed with the next nonce, without submitting it."""
@@ -103,27 +167,46 @@ class Submitter(Asker):
         """Return a new account's first transaction, cosigned by this account, without submitting it."""
         return sign(self.founding.chain, newcomer, Nonce(1), self.expiry(), [operation], [self._account])
 
-    def _signed(self, nonce: Nonce, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> bytes:
-        return sign(self.founding.chain, self._account, nonce, self.expiry(), operations, cosigners)
+    def _signed(
+        self, nonce: Nonce, operations: Sequence[Record], cosigners: Sequence[SigningKey], early_ms: int = 0
+    ) -> bytes:
+        """Sign a transaction that expires `early_ms` sooner than usual.
 
-    async def _send_anew(self, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> Receipt:
-        """Submit the operations, retrying with a new nonce whenever another transaction has certainly used ours."""
-        tries = _TRIES_MAX
+        Two clients of one key could sign equal calls with one nonce in one millisecond. That would be one transaction,
+        which executes once and gives both a receipt. So each call gets a random cosigner, which contracts cannot see.
+        """
+        if any(isinstance(one, ContractCall) for one in operations):
+            cosigners = [*cosigners, SigningKey(secrets.token_bytes(32))]
+        return sign(self.founding.chain, self._account, nonce, Millis(self.expiry() - early_ms), operations, cosigners)
+
+    async def _send_until_decided(
+        self, attempts: Attempts, sign_with: Callable[[Nonce], bytes], deadline: float
+    ) -> Receipt | None:
+        """Send the newest attempt until one of them has a receipt. Return None if provably none of them ever will."""
+        data, wait_s = attempts.signed[-1], self._patience.busy_first_s
         while True:
-            tries -= 1
-            nonce = await self.next_nonce()
-            data = self._signed(nonce, operations, cosigners)
             try:
                 return await self.send(data)
             except Rejected as error:
-                if error.code is Code.E_TX_EXPIRED and await self._is_over(parse(data).body.expires_ms):
-                    # The chain's time jumped past our expiry. Signing again is safe: a nonce executes only once.
-                    return await self.send(self._signed(nonce, operations, cosigners))
-                if error.code is not Code.E_NONCE:
-                    raise
-                self._numbers.collided()
-                if not tries or not await self._numbers.is_lost(parse(data)):
-                    raise
+                rejection, sent = error, parse(data)
+            if rejection.code is Code.E_NONCE:
+                self._numbers.lost()
+                fate = await self._proofs.fate(
+                    parse_all(list(attempts.signed)), min(_RIVAL_S, self._patience.silence_s / 2)
+                )
+                if fate is Verdict.LOST:
+                    return None
+                data = attempts.signed[-1] if isinstance(fate, Verdict) else fate.data
+            elif rejection.code is Code.E_TX_EXPIRED and await self._is_over(sent.body.expires_ms):
+                # Signing again with the same nonce is always safe, because a nonce executes only once.
+                await attempts.replace([*attempts.signed, sign_with(sent.body.nonce)])
+                data = attempts.signed[-1]
+            else:
+                raise rejection
+            if trio.current_time() >= deadline:
+                raise _undecided(sent, rejection)
+            await trio.sleep(wait_s)
+            wait_s = min(2 * wait_s, self._patience.busy_most_s)
 
     async def _is_over(self, expiry: Millis) -> bool:
         """Return whether the chain's time has passed `expiry`, after asking the nodes for the time."""
@@ -272,10 +355,13 @@ class Submitter(Asker):
         lost: list[int] = []
 
         async def judge(at: int) -> None:
-            if await self._numbers.is_lost(signed[at]):
-                lost.append(at)
-            else:
-                settle(at, outrun[at])
+            match await self._proofs.fate([signed[at]], self._patience.silence_s / 2):
+                case Verdict.LOST:
+                    lost.append(at)
+                case Verdict.OPEN:
+                    settle(at, _undecided(signed[at], outrun[at]))
+                case _:
+                    settle(at, await self._proven(self.nodes[0], signed[at]))
 
         async with trio.open_nursery() as nursery:
             for at in outrun:
@@ -387,6 +473,8 @@ class Submitter(Asker):
             timeout_ms = int(self._patience.silence_s * 1000)
             question = AwaitReceipt(_ID, transaction.body.sender, transaction.body.nonce, True, timeout_ms)
             reply = await self.ask_with_retry(node, question, ReceiptReply)
+        if (used_by := reply.executed.receipt.transaction) != transaction.id:
+            raise Rejected(Code.E_NONCE, f"nonce {transaction.body.nonce} was used by transaction {used_by.hex()}")
         return await self.checked(node, partial(self._verified, reply, transaction))
 
     async def _decided_by(self, node: Node, transaction: Transaction) -> TransactionId | None:
@@ -415,3 +503,10 @@ class Submitter(Asker):
                 f"not by {transaction.id.hex()}"
             )
         return Receipt(executed, reply.evidence)
+
+
+def _undecided(transaction: Transaction, rejection: Rejected) -> Unavailable:
+    return Unavailable(
+        f"the outcome of transaction {transaction.id.hex()} is unknown: a node rejects it ({rejection}), but it is not "
+        "proven that it has not executed and never will. Check that this client can reach other members' nodes too"
+    )

@@ -1,5 +1,6 @@
 """The client's timeouts and retry delays."""
 
+import math
 from dataclasses import dataclass
 
 
@@ -18,3 +19,5 @@ class ClientTimeouts:
     """How long after signing a transaction can still execute."""
     head_start_s: float = 1.0
     """How long a node may take to accept a connection before the next node is tried ahead of it."""
+    idle_s: float = math.inf
+    """How long an unused connection stays open. Closing it frees a session for other clients of the same key."""

@@ -32,10 +32,12 @@ from p2pledger.network.ledger_api import Failure as Failure
 from p2pledger.network.ledger_api import GetAccount as GetAccount
 from p2pledger.network.ledger_api import GetBlock as GetBlock
 from p2pledger.network.ledger_api import GetCurrent as GetCurrent
+from p2pledger.network.ledger_api import GetNonceUse as GetNonceUse
 from p2pledger.network.ledger_api import GetOrganisations as GetOrganisations
 from p2pledger.network.ledger_api import GetState as GetState
 from p2pledger.network.ledger_api import Hello as Hello
 from p2pledger.network.ledger_api import InNameOf as InNameOf
+from p2pledger.network.ledger_api import NonceUseReply as NonceUseReply
 from p2pledger.network.ledger_api import OrganisationsReply as OrganisationsReply
 from p2pledger.network.ledger_api import Outcomes as Outcomes
 from p2pledger.network.ledger_api import ReceiptReply as ReceiptReply
@@ -198,6 +200,7 @@ Query: TypeAlias = (
     | AffairsQuery
     | GetLog
     | GetAccount
+    | GetNonceUse
     | GetConsents
     | GetMergedConsents
     | GetConsentState
@@ -354,6 +357,7 @@ Reply: TypeAlias = (
     | ValuesReply
     | LogReply
     | AccountReply
+    | NonceUseReply
     | ConsentsReply
     | MergedConsentsReply
     | ConsentStateReply

@@ -1,6 +1,7 @@
 """A client's authenticated connection to one node with a pinned key. It carries any number of concurrent calls."""
 
 import itertools
+import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -35,6 +36,12 @@ _PING_S = 30.0
 _OUT_BYTES_MAX = 16 * limits.CLIENT_FRAME_BYTES_MAX
 _RECEIVE_BYTES = 256 * 1024
 STREAM_ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
+_ACCOUNT_FULL = re.compile(r"\baccount\b.* sessions\b")
+"""Matches the refusal of an account's session over the limit. Released nodes give it no code of its own."""
+
+
+class AccountSessionsFull(Unavailable):
+    """The account already has as many sessions as the server allows."""
 
 
 @asynccontextmanager
@@ -77,6 +84,8 @@ class ClientConnection:
         """The role that the node has found for our account."""
         self.is_misunderstood = False
         """Whether the node ended the session because it did not understand a request."""
+        self.default_account: SigningKey | None = None
+        """The account on whose behalf requests are made by default, if it is not the one that has connected."""
         self._speaker = speaker
         self._outbox = Outbox(_OUT_BYTES_MAX)
         self._ids = itertools.count(1)
@@ -111,6 +120,7 @@ class ClientConnection:
             raise Unavailable(f"no connection to the node: {self._ended}")
         number = next(self._ids)
         body = encode(msgspec.structs.replace(request, id=number))
+        account = account or self.default_account
         if account is not None and self._speaker is not None:
             body = self._speaker.in_name_of(account, body)
         frame = encode_frame(body)
@@ -274,6 +284,8 @@ async def _authenticate(
 def refusal(where: str, number: int, detail: str) -> Rejected | Unavailable:
     """Return the exception for a server's refusal: Unavailable if it is temporary, otherwise Rejected."""
     code = Code(number) if number in Code.__members__.values() else Code.E_INTERNAL
+    if code is Code.E_BUSY and _ACCOUNT_FULL.search(detail):
+        return AccountSessionsFull(f"{where}: {detail}")
     if code in (Code.E_BUSY, Code.E_UNAVAILABLE):
         return Unavailable(f"{where}: {detail}")
     return Rejected(code, detail)

@@ -18,7 +18,18 @@ from p2pledger.network.settings_api import Compact, Reload
 from p2pledger.network.status_api import GetAddresses, GetCondition, GetMember, GetStatus
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
-from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Height, Nonce, Signature, TransactionId
+from p2pledger.primitives.ids import (
+    U64,
+    AccountKey,
+    Bytes16,
+    Bytes32,
+    ChainId,
+    Height,
+    Millis,
+    Nonce,
+    Signature,
+    TransactionId,
+)
 from p2pledger.state.tree import StateProof
 
 DETAIL_CHARS_MAX = 500
@@ -131,6 +142,15 @@ class GetAccount(Record, frozen=True, tag=16):
     id: U64
 
 
+class GetNonceUse(Record, frozen=True, tag=120):
+    """Ask what became of one of the requesting key's nonces. Reply: NonceUseReply."""
+
+    id: U64
+    nonce: Nonce
+    timeout_ms: U64
+    """How long to wait for its use if the nonce is still open. At most 60,000."""
+
+
 class GetOrganisations(Record, frozen=True, tag=23):
     """List the public names of all organisations. Anybody may ask. Reply: OrganisationsReply."""
 
@@ -222,6 +242,22 @@ class AccountReply(Record, frozen=True, tag=37):
     """The id of the organisation, or the DID of the person, whose current key this is. None for an unregistered key."""
 
 
+class NonceUseReply(Record, frozen=True, tag=121):
+    """What became of a nonce, as of the node's last executed block."""
+
+    id: U64
+    transaction: TransactionId | None
+    """The transaction that used the nonce, if the node has its receipt."""
+    body: bytes | None
+    """That transaction's signed body, if the node has it. It hashes to the id, and so ties a receipt to the nonce."""
+    is_open: bool
+    """Whether the nonce is unused, and the sender's window has not passed it."""
+    time_ms: Millis
+    """The time of the block."""
+    archived_ms: Millis
+    """The node may lack the receipts of blocks up to this time. 0 if it has all."""
+
+
 class OrganisationsReply(Record, frozen=True, tag=53):
     """Every organisation's id, public name and kind."""
 
@@ -239,6 +275,7 @@ LedgerQuery: TypeAlias = (
     | GetState
     | GetCurrent
     | GetAccount
+    | GetNonceUse
     | GetOrganisations
     | GetPassages
     | Reload

@@ -17,6 +17,7 @@ from p2pledger.execution import keys
 from p2pledger.network import epoch_api, ledger_api, settings_api, status_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.network.port import STRANGER
+from p2pledger.node.client_port.nonce_use import nonce_use
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.node.client_port.submissions import SubmissionHandler
@@ -75,6 +76,8 @@ class LedgerServer:
                 return ledger_api.CurrentReply(request.id, self._current(session, request.key))
             case ledger_api.GetAccount():
                 return self._account(session, request)
+            case ledger_api.GetNonceUse():
+                return await self._nonce_use(session, request)
             case ledger_api.GetOrganisations():
                 return self._organisations(request)
             case epoch_api.GetPassages():
@@ -168,6 +171,15 @@ class LedgerServer:
         if request.account != session.account and not self._is_member(session):
             raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may ask for its own receipts only")
         return await self.receipts.reply(session, request)
+
+    async def _nonce_use(self, session: Session, request: ledger_api.GetNonceUse) -> "Reply":
+        use = nonce_use(session.account, request, self.engine.executor, self.ledger)
+        is_being_written = use.transaction is not None and use.body is None
+        if not request.timeout_ms or not (use.is_open or is_being_written):
+            return use
+        wait = ledger_api.AwaitReceipt(request.id, session.account, request.nonce, False, request.timeout_ms)
+        await self.receipts.reply(session, wait)
+        return nonce_use(session.account, request, self.engine.executor, self.ledger)
 
     def _checkpoint(self) -> tuple[StateSnapshot, Anchor]:
         """Return the newest checkpoint that can be proven, with the anchor of its state root."""

@@ -1,6 +1,7 @@
 """A committed chain in memory, with headers, certificates and state proofs, as an honest node would serve it."""
 
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any
 
 from msgspec.structs import replace
@@ -38,6 +39,11 @@ class Chain(World):
         self.passages: list[EpochChangeProof] = []
         """Out of every epoch but the last."""
         super().__init__(rules=rules)
+
+    @cached_property
+    def bodies(self) -> dict[bytes, bytes]:
+        """The signed body of each transaction, by id."""
+        return {}
 
     def header(self) -> Header:
         parent = self.headers[-1] if self.headers else self.founding.header
@@ -77,6 +83,7 @@ class Chain(World):
 
     def _sender(self, executed: Executed, transactions: tuple[bytes, ...]) -> bytes:
         _, parsed = self.batch(*transactions)
+        self.bodies.update((item.id, item.envelope.body) for item in parsed)
         return next(item.body.sender for item in parsed if item.id == executed.receipt.transaction)
 
     def _grow(self, writes: Any) -> None:

@@ -36,11 +36,13 @@ from p2pledger.network.api import (
     GetGuardians,
     GetLine,
     GetLog,
+    GetNonceUse,
     GetOrganisations,
     GetReviews,
     GetState,
     GetStatus,
     GuardiansReply,
+    NonceUseReply,
     OrganisationsReply,
     Outcomes,
     ReceiptReply,
@@ -127,6 +129,11 @@ class HonestNode:
                 next_nonce = Nonce(self.nonces(session.account).highest + 1)
                 _, identity = queries.identity_of(session.account, chain.state)
                 return AccountReply(request.id, session.role, next_nonce, identity)
+            case GetNonceUse():
+                executed, window = chain.receipts.get((session.account, request.nonce)), self.nonces(session.account)
+                used_by = executed and executed.receipt.transaction
+                is_open = request.nonce > window.highest or window.use(request.nonce) is not None
+                return NonceUseReply(request.id, used_by, chain.bodies.get(used_by), is_open, chain.now_ms, 0)
             case GetLog():
                 if not queries.may_see_patient(session.account, request.pid, chain.state):
                     raise Rejected(Code.E_ROLE, "not your log")

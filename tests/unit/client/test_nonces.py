@@ -1,22 +1,39 @@
 """Several programs use the key of one account at the same time, and none of them notices."""
 
+import asyncio
+import itertools
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 import trio
+from msgspec import structs
 
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.client.ledger import LedgerClient, open_ledger
+from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.client.nonces import LANES, Lane
 from p2pledger.client.submission import Receipt
-from p2pledger.network.api import AccountReply, GetAccount, Reply, Request
+from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.health.deployed.calls import ContractCall
+from p2pledger.network.api import (
+    AccountReply,
+    AwaitReceipt,
+    GetAccount,
+    GetNonceUse,
+    GetStatus,
+    NonceUseReply,
+    ReceiptReply,
+    Submit,
+)
+from p2pledger.network.port import ClientSettings
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Nonce
 from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of
+from tests.unit.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of, status_of
 from tests.unit.client.test_ledger import recorded
 from tests.unit.execution.ledger import key
 from tests.unit.health.world import BERG
@@ -72,26 +89,143 @@ async def test_what_may_still_execute_is_not_signed_again(chain: Chain) -> None:
     async with programs(chain, 1) as (program,):
         client = program.as_account(BERG)
         data = await client.sign(recorded(1))
-        await client.send(data)
-        assert not await client._numbers.is_lost(parse(data)), "it is this very one that was executed"
+        receipt = await client.send(data)
+        assert (await client.look_up([data])).executed == receipt.executed
         rival = sign(chain.chain, BERG, parse(data).body.nonce, client.expiry(), [recorded(2)])
-        assert await client._numbers.is_lost(parse(rival))
+        assert await client.look_up([rival]) is Verdict.LOST
+        assert (await client.look_up([rival, data])).executed == receipt.executed, "an earlier attempt is no rival"
         ahead = sign(chain.chain, BERG, Nonce(5_000), client.expiry(), [recorded(2)])
-        assert not await client._numbers.is_lost(parse(ahead)), "its turn may come"
+        assert await client.look_up([ahead]) is Verdict.OPEN, "its turn may come"
 
 
-async def test_one_liar_makes_nobody_sign_again(chain: Chain) -> None:
-    """It says that the number is long gone, while the others answer nothing."""
+@pytest.mark.parametrize(("nodes", "verdict"), [(1, Verdict.OPEN), (2, Verdict.LOST)])
+@pytest.mark.parametrize("cause", ["passed", "expired"])
+async def test_that_a_nonce_was_never_used_needs_f_plus_1_nodes(chain, nodes, verdict, cause):
+    async with client_of(chain, [HonestNode(chain) for _ in range(nodes)], BERG) as client:
+        nonce = await client.next_nonce()
+        waiting = sign(chain.chain, BERG, nonce, client.expiry(), [recorded(1)])
+        assert await client.look_up([waiting]) is Verdict.OPEN
+        if cause == "expired":
+            chain.now_ms = client.expiry() + 1
+        else:
+            for step in (1, 2):
+                await client.send(sign(chain.chain, BERG, nonce + 600 * step, client.expiry(), [recorded(10 + step)]))
+        assert await client.look_up([waiting]) is verdict
 
-    async def lie(node: HonestNode, request: Request) -> Reply | None:
-        return AccountReply(request.id, "patient", Nonce(5_000), None) if isinstance(request, GetAccount) else None
 
-    async def refuse(node: HonestNode, request: Request) -> Reply | None:
-        raise Rejected(Code.E_INTERNAL, "out of order")
+async def test_nodes_that_have_archived_the_receipts_prove_nothing(chain):
+    async def archived(node, request):
+        if isinstance(request, GetNonceUse):
+            return NonceUseReply(request.id, None, None, False, chain.now_ms, chain.now_ms)
+        return None
 
-    async with client_of(chain, [MisbehavingNode(chain, lie), MisbehavingNode(chain, refuse)], BERG) as client:
-        waiting = sign(chain.chain, BERG, Nonce(1), client.expiry(), [recorded(1)])
-        assert not await client._numbers.is_lost(parse(waiting))
+    async with client_of(chain, [MisbehavingNode(chain, archived) for _ in range(4)], BERG) as client:
+        assert await client.look_up([await client.sign(recorded(1))]) is Verdict.OPEN
+
+
+async def test_one_node_can_prove_that_another_transaction_has_the_nonce(chain):
+    async with client_of(chain, [HonestNode(chain)], BERG) as client:
+        await client.submit(recorded(1))
+        chain.run(sign(chain.chain, BERG, client._numbers._next, client.expiry(), [recorded(2)]))
+        chain.tick()
+        assert (await client.submit(recorded(3))).code == Code.OK
+
+
+@pytest.mark.parametrize("lie", ["passed", "bare id", "other nonce", "unexecuted body", "own body"])
+async def test_a_node_that_executes_a_transaction_and_denies_it_gets_no_second_one(chain, lie):
+    chain.run(chain.signed(BERG, recorded(7)))
+    chain.tick()
+    earlier = chain.receipts[BERG.public, chain.nonces[BERG.public]]
+
+    async def deny(node, request):
+        if isinstance(request, Submit):
+            with suppress(Rejected):
+                node.take_in(request)
+            raise Rejected(Code.E_NONCE, "used")
+        if isinstance(request, AwaitReceipt):
+            return ReceiptReply(request.id, earlier, chain.evidence(earlier))
+        if isinstance(request, GetNonceUse):
+            if next(lies) == 3:
+                scope.cancel()
+            body = {
+                "other nonce": chain.bodies[earlier.receipt.transaction],
+                "unexecuted body": parse(sign(chain.chain, BERG, request.nonce, 1, [recorded(8)])).envelope.body,
+                "own body": parse(node.submitted[0]).envelope.body,
+            }.get(lie)
+            used_by = None if lie == "passed" else earlier.receipt.transaction
+            return NonceUseReply(request.id, used_by, body, False, chain.now_ms, 0)
+        return None
+
+    liar, lies = MisbehavingNode(chain, deny), itertools.count(1)
+    async with client_of(chain, [liar], BERG) as client:
+        with trio.CancelScope() as scope:
+            await client.submit(recorded(1))
+    assert scope.cancelled_caught and len(set(liar.submitted)) == 1
+
+
+@pytest.mark.parametrize(("nodes", "verdict"), [(1, Verdict.OPEN), (2, Verdict.LOST)])
+async def test_nodes_of_an_earlier_release_are_asked_only_what_they_know(chain, nodes, verdict):
+    async def released(node, request):
+        assert not isinstance(request, GetNonceUse)
+        if isinstance(request, GetStatus):
+            return structs.replace(status_of(chain, request.id), version="0.3.0")
+        return None
+
+    async with client_of(chain, [MisbehavingNode(chain, released) for _ in range(nodes)], BERG) as client:
+        data = await client.sign(recorded(1))
+        await client.send(data)
+        rival = sign(chain.chain, BERG, parse(data).body.nonce, client.expiry(), [recorded(2)])
+        assert await client.look_up([rival]) is verdict
+
+
+async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
+    async def high(node, request):
+        return AccountReply(request.id, "organisation", Nonce(5_000), None) if isinstance(request, GetAccount) else None
+
+    async with client_of(chain, [MisbehavingNode(chain, high), HonestNode(chain), HonestNode(chain)], BERG) as client:
+        assert (await client.submit(recorded(1))).code == Code.OK
+
+
+async def test_equal_calls_with_one_nonce_in_one_millisecond_are_two_transactions(chain):
+    call = ContractCall("beds", bytes(32), "book", 1, b"\x90")
+    async with programs(chain, 2, BERG) as clients:
+        one, other = [parse(await client.sign(call)) for client in clients]
+    assert (one.body.nonce, one.body.expires_ms) == (other.body.nonce, other.body.expires_ms)
+    assert one.id != other.id
+
+
+@pytest.mark.slow
+async def test_more_clients_than_lanes_and_sessions_share_a_key(chain):
+    count, done = ClientSettings().sessions_per_account_max + 6, []
+
+    async def work(client, first):
+        done.extend([await client.submit(recorded(first + number)) for number in range(2)])
+
+    async with client_of(chain, [HonestNode(chain)], BERG) as first, AsyncExitStack() as stack:
+        opened = partial(open_ledger, chain.founding, first.nodes, BERG, ClientTimeouts(), first.time.now_s)
+        clients = [await stack.enter_async_context(opened()) for _ in range(count)]
+        async with trio.open_nursery() as nursery:
+            for place, client in enumerate(clients):
+                nursery.start_soon(work, client, 10 * place)
+    assert len({receipt.executed.receipt.transaction for receipt in done}) == 2 * count
+
+
+async def test_a_window_of_nonces_that_were_never_sent_is_used_again(chain):
+    async with client_of(chain, [HonestNode(chain)], BERG) as client:
+        await client.submit(recorded(1))
+        for _ in range(2 * limits.NONCE_WINDOW):
+            await client._numbers.lease(0)
+            client._numbers.release(None)
+        assert (await client.submit(recorded(2))).code == Code.OK
+
+
+def test_under_asyncio_the_error_names_what_to_use(chain):
+    async def main():
+        async with open_ledger(chain.founding, [], BERG):
+            pass
+
+    with pytest.raises(RuntimeError, match=r"Under asyncio, use p2pledger\.aio\.connect\(\)"):
+        asyncio.run(main())
 
 
 def test_lanes_share_no_number_and_stay_in_the_window() -> None:
