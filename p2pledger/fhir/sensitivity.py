@@ -169,6 +169,23 @@ def has_security_label(value: Any, tags: Tags = _no_tags) -> bool:
     return any(_marks(value, tags, with_codes=False))
 
 
+def explicit_marks(value: Any) -> dict[tuple[str, str], Mapping[str, Any]]:
+    """Return the codings that mark a resource as sensitive at any depth, by system and code. A mark in words is an `R`.
+
+    A sensitivity code counts in a tag or an extension. Anywhere else, it is the record's content.
+    """
+    found = list[Any]()
+    for one, element in objects_in(value):
+        found += _each(one.get("security") if element == "meta" else None)
+        found += _each(one.get("securityLabel"))
+        if "confidentiality" in one:
+            found.append({"system": _CONFIDENTIALITY, "code": one["confidentiality"]})
+        if element in ("tag", "extension"):
+            found += (inner for inner, _ in objects_in(one) if _is_coded(inner) and _coded(inner))
+    codings = (one if _is_coded(one) else coding_of("R") for one in found if _mark(one, _no_tags))
+    return {(str(_system(one)), one["code"]): one for one in codings}
+
+
 def has_only_unknown_labels(resource: Mapping[str, Any], tags: Tags = _no_tags) -> bool:
     """Return whether a resource counts as restricted only because its security labels are not understood."""
     meta = resource.get("meta")

@@ -1,6 +1,10 @@
 """Keep an update from removing labels that its writer did not mean to remove."""
 
-from p2pledger.fhir.spans import ExtractedResource
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from p2pledger.fhir.sensitivity import explicit_marks, marks
+from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED, meta_version
@@ -23,15 +27,35 @@ def next_version(earlier: ExtractedResource, sent: ExtractedResource) -> Extract
     """
     if _is_subset(sent) and not _is_subset(earlier):
         raise RequestError(_SUBSET)
-    present = [*values_at(sent.resource, ["meta", "security"])]
-    missing = [one for one in values_at(earlier.resource, ["meta", "security"]) if one not in present]
-    if not missing or meta_version(sent) == meta_version(earlier):
+    if meta_version(sent) is not None and meta_version(sent) == meta_version(earlier):
         return sent
-    resource = editable(sent)
-    meta = resource.get("meta", {})
-    if not isinstance(meta, dict):
-        raise RequestError(MALFORMED)
-    return edited(resource | {"meta": meta | {"security": [*values_at(meta, ["security"]), *missing]}})
+    stored, resource = earlier.resource, editable(sent)
+    _keep(resource, ["meta", "security"], values_at(stored, ["meta", "security"]))
+    _keep(resource, ["meta", "tag"], filter(marks, values_at(stored, ["meta", "tag"])))
+    _keep(resource, ["securityLabel"], (x for x in values_at(stored, ["securityLabel"]) if marks({"securityLabel": x})))
+    if _strictness(stored) > _strictness(resource):
+        resource["confidentiality"] = stored["confidentiality"]
+    # Any other label is on a part of the record, such as a contained resource, which the new version may not have.
+    present = explicit_marks(resource)
+    parts = {name: value for name, value in stored.items() if name != "confidentiality"}
+    _keep(resource, ["meta", "security"], (one for key, one in explicit_marks(parts).items() if key not in present))
+    return sent if resource == editable(sent) else edited(resource)
+
+
+def _keep(resource: dict[str, Any], path: Sequence[str], labels: Iterable[Any]) -> None:
+    """Add the labels that the list at `path` lacks. Raises MALFORMED."""
+    present = [*values_at(resource, path)]
+    if missing := [one for one in labels if one not in present]:
+        parent = resource.setdefault("meta", {}) if path[0] == "meta" else resource
+        if not isinstance(parent, dict):
+            raise RequestError(MALFORMED)
+        parent[path[-1]] = present + missing
+
+
+def _strictness(resource: Resource) -> int:
+    """Rank a Composition's `confidentiality`: normal, restricted or unknown, and very restricted."""
+    code = resource.get("confidentiality", "N")
+    return 2 if code == "V" else len(marks({"confidentiality": code}))
 
 
 def _is_subset(item: ExtractedResource) -> bool:

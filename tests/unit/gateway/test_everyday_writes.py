@@ -240,6 +240,15 @@ async def test_an_update_loses_no_label_by_accident(place):
     assert "security" not in (await send(place, "PATCH", "Observation/virus", removal)).json()["meta"]
 
 
+async def test_a_resent_document_keeps_its_label(place):
+    letter = {"resourceType": "DocumentReference", "id": "letter", "status": "current", **ANN}
+    label = [{"coding": HIV["meta"]["security"]}]
+    place.patient("ann", letter | FIRST | {"securityLabel": label})
+    place.consent("ann", scope=Scope(labels=None))
+    assert (await send(place, "PUT", "DocumentReference/letter", letter)).status_code == 200
+    assert stored(place, "DocumentReference/letter")["securityLabel"] == label
+
+
 async def test_a_patch_tells_nothing_to_a_token_that_cannot_read(place):
     place.patient("ann", observation("pulse", status="final", **FIRST))
     place.consent("ann")
