@@ -56,6 +56,8 @@ class ClinicalDocument:
     identifier: Identifier | None = None
     patients: list[list[Identifier]] = field(default_factory=list)
     """The identifiers of each patient whom it is about."""
+    birth_date: str = ""
+    """The date of birth of the last of these patients. Empty if it does not say."""
     authors: list[Identifier | None] = field(default_factory=list)
     encounter: Identifier | None = None
     confidentiality: dict[tuple[str, str], None] = field(default_factory=dict)
@@ -143,7 +145,7 @@ class _Reader:
 
     def _read_header(self, attributes: Mapping[str, str]) -> None:
         document = self._document
-        if self._open[-1].name not in ("code", "effectiveTime", "id", "recordTarget", "author"):
+        if self._open[-1].name not in ("code", "effectiveTime", "id", "recordTarget", "birthTime", "author"):
             return
         match [one.name for one in self._open[-4:]]:
             case [*_, "ClinicalDocument", "code"] if "code" in attributes:
@@ -156,6 +158,8 @@ class _Reader:
                 document.patients.append([])
             case ["ClinicalDocument", "recordTarget", "patientRole", "id"]:
                 document.patients[-1] += filter(None, [_identifier(attributes)])
+            case ["recordTarget", "patientRole", "patient", "birthTime"]:
+                document.birth_date = _date_time(attributes.get("value", "")).partition("T")[0]
             case [*_, "ClinicalDocument", "author"]:
                 document.authors.append(None)
             case ["ClinicalDocument", "author", "assignedAuthor", "id"]:
@@ -231,11 +235,13 @@ class _Reader:
 def _coding(attributes: Mapping[str, str]) -> Coding:
     oid = attributes.get("codeSystem", "").strip()
     # Some national editions of ICD-10 get a new OID every year, so only their names tell what they are.
-    system = ICD_10 if oid not in _SYSTEMS and _NAMED_ICD_10.match(attributes.get("codeSystemName", "")) else _uri(oid)
+    system = (
+        ICD_10 if oid not in _SYSTEMS and _NAMED_ICD_10.match(attributes.get("codeSystemName", "")) else system_of(oid)
+    )
     return system, attributes.get("code", "").strip()[:_NAME_MAX], attributes.get("displayName", "")[:_NAME_MAX]
 
 
-def _uri(root: str) -> str:
+def system_of(root: str) -> str:
     """Return FHIR's name for an OID or a UUID."""
     if not root or ":" in root:
         return root
@@ -243,7 +249,7 @@ def _uri(root: str) -> str:
 
 
 def _identifier(attributes: Mapping[str, str]) -> Identifier | None:
-    root, extension = _uri(attributes.get("root", "").strip()), attributes.get("extension", "").strip()
+    root, extension = system_of(attributes.get("root", "").strip()), attributes.get("extension", "").strip()
     if not root or "nullFlavor" in attributes:
         return None
     return (root, extension) if extension else ("urn:ietf:rfc:3986", root)

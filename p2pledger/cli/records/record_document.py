@@ -1,5 +1,6 @@
 """`p2pledger record document`: store a file that is not a FHIR resource as a record."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,8 @@ from p2pledger.cli.records.patients import patients_given
 from p2pledger.cli.records.record_ingest import (
     ONE_TIME,
     WITHOUT_RELEASE,
+    YES,
+    confirm_cda_patients,
     deposit_all,
     locks_of,
     origin_of,
@@ -48,6 +51,7 @@ if TYPE_CHECKING:
 )
 @ONE_TIME
 @WITHOUT_RELEASE
+@YES
 @with_connection
 def document(
     connection: Connection,
@@ -61,6 +65,7 @@ def document(
     identifier: str | None,
     one_time: bool,
     without_release: bool,
+    yes: bool,
 ) -> None:
     """Encrypt FILE and store it as a record.
 
@@ -82,6 +87,7 @@ def document(
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
     given = {"": patients_given([patient], None)[None]}
+    confirm_cda_patients(vault, given[""][0], [replace(item, place=file.name)], yes)
     origin, people = origin_of(connection, vault, given, one_time, without_release)
     heirs = HeirRelabeller(vault, origin, replicas_of(connection.home(), vault))
 

@@ -18,7 +18,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.deposits import Deposited
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.seal import IngestContext
     from p2pledger.custodian.ingest.split_by_patient import Charts
     from p2pledger.custodian.service.locks import ServiceLocks
+    from p2pledger.fhir.spans import ExtractedResource
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Patient
 
@@ -39,6 +40,11 @@ WITHOUT_RELEASE = click.option(
     "--without-release",
     is_flag=True,
     help="Encrypt only for the custodian and the patient. Nobody else can ever read these records.",
+)
+YES = click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask whether records with a different FHIR id or identifier belong to the same patient.",
 )
 _LIST_HEADING = "left out,place\r\n"
 _FILES = click.Path(path_type=Path)
@@ -64,9 +70,7 @@ _FILES.name = "file"
 )
 @ONE_TIME
 @WITHOUT_RELEASE
-@click.option(
-    "--yes", is_flag=True, help="Do not ask whether records with a different FHIR id belong to the same patient."
-)
+@YES
 @with_connection
 def ingest(
     connection: Connection,
@@ -114,8 +118,12 @@ def ingest(
     chosen = _chosen(charts, given)
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
+    described = set(charts.described)
     for name, (pid, _) in chosen.items():
-        _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
+        identifying = charts.identifying(name)
+        if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
+            _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
+        confirm_cda_patients(vault, pid, identifying, yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
     origin = replace(origin, source=server_named(source) if source else "")
     taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault), locks_of(connection))
@@ -204,8 +212,19 @@ def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str
     return f"the chart of {pid.hex()} is about Patient/{was} so far, but these records are about {now}"
 
 
+def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", yes: bool) -> None:
+    """Ask about each CDA document that seems to be about somebody else, and warn if one cannot be checked."""
+    from p2pledger.custodian.ingest.cda_patients import check_cda_patients
+
+    found = check_cda_patients(vault, pid, items)
+    for message in found.unchecked:
+        say(f"warning: {message}")
+    for message in found.mismatches:
+        _confirm_same_patient(message, yes)
+
+
 def _confirm_same_patient(said: str | None, yes: bool) -> None:
-    """Ask before adding records of a different FHIR patient to a chart. Without a terminal, only warn."""
+    """Ask before adding records of a different patient to a chart. Without a terminal, only warn."""
     if said is None:
         return
     if yes or not sys.stdin.isatty():

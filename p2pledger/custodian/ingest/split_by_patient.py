@@ -131,6 +131,8 @@ class Charts:
         """The spool positions of each patient's records."""
         self._described: set[str] = set()
         """The patients who have a Patient resource in the files."""
+        self._identifying: set[int] = set()
+        """The spool positions of Patient resources and CDA documents."""
         self._shared: list[_Shared] = []
         self._names: dict[str, int] = {}
         """The index of the shared resource that each reference resolves to."""
@@ -153,6 +155,11 @@ class Charts:
     def records(self, patient: str) -> int:
         """Return the number of records about a patient."""
         return len(self._own[patient])
+
+    def identifying(self, patient: str) -> Sequence[ExtractedResource]:
+        """Return a patient's Patient resources and CDA documents."""
+        places = [at for at in self._own[patient] if at in self._identifying]
+        return LazySequence(partial(self._extracted, places), len(places))
 
     def server(self, patient: str) -> str:
         """Return the server that issued a patient's id, or "" if the files do not say."""
@@ -240,6 +247,8 @@ class Charts:
         bundle = len(self._around) if "entry" in found.place else None
         description = json.dumps(found.resource).encode() if found.media_type == CDA_MEDIA_TYPE else None
         at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle, description)))
+        if description is not None or found.resource_type == "Patient":
+            self._identifying.add(at)
         subjects = self._people.add(found.resource, found.full_url)
         self._inside += [(place, subjects, one) for one in subjects_inside(found.resource, found.full_url) if one]
         if subjects:

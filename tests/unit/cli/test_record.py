@@ -6,6 +6,7 @@ from importlib.resources import files
 import pytest
 
 from p2pledger.cli.identities.wallet import PATIENT_CARD
+from tests.cda import cda
 from tests.unit.cli.town import NAMES, Town, run, said
 
 INGEST = ("record", "ingest", "--without-release")
@@ -111,6 +112,25 @@ def test_a_chart_that_was_about_somebody_else_is_told(town, batch):
     other = next(path for path in BUNDLES.iterdir() if path.name.startswith("Luigi_Wiegand"))
     made = run(*INGEST, other, "--patient", batch["pid"], *town.as_organisation())
     assert "is about Patient/" in made.stderr and "so far" in made.stderr
+
+
+@pytest.mark.slow
+def test_a_cda_document_is_checked_against_the_patient_of_the_chart(town, monkeypatch):
+    given = ("--patient", town.enrol("letters.wallet", "patient"), "--without-release", *town.as_organisation())
+
+    def ingest(text, expect=0):
+        return run("record", "ingest", town.file("letter.xml", text), *given, expect=expect, input="n\n")
+
+    hers, his = cda().decode(), cda().decode().replace("12345", "777").replace("A7", "B8")
+    assert "cannot check that letter.xml is about" in ingest(hers).stderr
+    assert "letter.xml has another identifier in the system urn:oid:2.999.7 than" in ingest(his).stderr
+    patient = {"resourceType": "Patient", "id": "ann", "identifier": [{"system": "urn:oid:2.999.9", "value": "A7"}]}
+    ingest(json.dumps(patient))
+    assert "warning" not in ingest(hers + "\n").stderr
+    stated = ("record", "document", town.file("other.xml", his + "\n"), "--date", "2022", "--label", "N", *given)
+    assert "other.xml has another identifier in the system urn:oid:2.999.9 than" in run(*stated).stderr
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    assert "nothing was ingested" in said(ingest(his + "\n\n", expect=2))
 
 
 def test_taking_the_same_file_in_twice_is_refused(town, batch, patient):
