@@ -125,7 +125,7 @@ def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> lis
     manifests = list(vault.chart(pid))
     holding = records_of_files(manifests)
     files = attached_files(vault, manifests) if holding else {}
-    contents = {held for ref in refs for file in files.get(ref, ()) for held in holding.get(file, ())}
+    contents = {held for ref in refs if ref in files for file in files[ref].ids for held in holding.get(file, ())}
     chart = [
         (manifest.ref(entry.index), copies_of(entry), sources.get(entry.index, ""))
         for manifest in manifests

@@ -1,6 +1,9 @@
 """Find the files that a record points to. `file_contents` examines what is in them."""
 
-from p2pledger.fhir.resources import local_id, objects_in
+from dataclasses import dataclass
+
+from p2pledger.fhir.identity import is_another, is_server
+from p2pledger.fhir.resources import local_id, objects_in, server_of
 from p2pledger.fhir.spans import Resource
 
 REPORTS = frozenset({"DocumentReference", "DiagnosticReport", "Media"})
@@ -10,6 +13,35 @@ WITH_FILES = REPORTS | {
     *("ExplanationOfBenefit", "Patient", "Person", "QuestionnaireResponse", "RelatedPerson", "Task"),
 }
 """The chart types that R4 gives an element for files."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileLinks:
+    """The links from one record to files.
+
+    Two servers can give different files the same id, but one server can also have two addresses. So whatever restricts
+    a file goes by `ids`, and whatever opens one must also ask `means_another`.
+    """
+
+    addresses: tuple[str, ...]
+    source: str
+    """The server that the record came from, as in `identity.source_of`."""
+
+    @staticmethod
+    def of(resource: Resource, source: str) -> "FileLinks":
+        """Collect the links in a record."""
+        return FileLinks(tuple(file_addresses(resource)), source)
+
+    @property
+    def ids(self) -> frozenset[str]:
+        """The ids of the files, on whichever server."""
+        return frozenset(map(file_id, self.addresses))
+
+    def means_another(self, file: str, source: str) -> bool:
+        """Return whether the record links to this id, but only on other servers than the `source` of the file."""
+        own = next(filter(is_server, (source, self.source)), "")
+        named = [server_of(one.partition("?")[0]) or self.source for one in self.addresses if file_id(one) == file]
+        return bool(named) and all(is_server(one) and is_another(one, [own]) for one in named)
 
 
 def file_addresses(resource: Resource) -> list[str]:

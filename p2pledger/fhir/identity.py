@@ -46,10 +46,10 @@ def server_named(text: str) -> str:
 def source_of(item: ExtractedResource, stated: str = "") -> str:
     """Return the server that assigned the resource's id, or an empty string if it is unknown.
 
-    The first of these is used: the server in its `fullUrl`, its Bundle's server, `stated`, and its `meta.source`. The
-    scheme is dropped, so http and https addresses are equal.
+    The first of these is used: the server in its `fullUrl`, its Bundle's server, its own `source`, `stated`, and its
+    `meta.source`. The scheme is dropped, so http and https addresses are equal.
     """
-    for address in (server_of(item.full_url or ""), _base(item), stated):
+    for address in (server_of(item.full_url or ""), _base(item), item.source, stated):
         if address:
             return _plain(address)
     meta = item.resource.get("meta")
@@ -58,9 +58,14 @@ def source_of(item: ExtractedResource, stated: str = "") -> str:
     return made_at and _ORIGIN + made_at
 
 
+def is_server(source: str) -> bool:
+    """Return whether a source is known to be the server that assigned the id."""
+    return bool(source) and not source.startswith(_ORIGIN)
+
+
 def more_informative(source: str, other: str) -> str:
     """Return the more informative of two descriptions of the same source FHIR server."""
-    return source if source and not source.startswith(_ORIGIN) else other or source
+    return source if is_server(source) else other or source
 
 
 def may_be_same_source(source: str, other: str) -> bool:

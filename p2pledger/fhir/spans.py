@@ -60,6 +60,8 @@ class ExtractedResource:
     """The resource's position for error messages, such as "line 7" or "line 7, entry 2". Entries count from 0."""
     media_type: str = "application/fhir+json"
     """The media type of `data`. If that is not a FHIR resource, `resource` describes it."""
+    source: str = ""
+    """The server that it came from, if that is known from outside its file (`identity.source_of`)."""
     _derived: dict[Hashable, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """Not an argument, so that a copy made by `replace`, whose content may differ, starts without these values."""
 

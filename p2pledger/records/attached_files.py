@@ -9,34 +9,34 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from p2pledger.fhir.attachments import WITH_FILES, file_addresses, file_id, whole_file_id
+from p2pledger.fhir.attachments import WITH_FILES, FileLinks, file_addresses, whole_file_id
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 
-AttachedFiles: TypeAlias = Mapping[RecordRef, frozenset[str]]
-"""For each record that has files, their ids. A file need not have arrived yet."""
+AttachedFiles: TypeAlias = Mapping[RecordRef, FileLinks]
+"""For each record that has files, its links to them. A file need not have arrived yet."""
 
 
 def attached_files(vault: Vault, manifests: Sequence[Manifest]) -> AttachedFiles:
     """Return the files that any version of a record in a chart points to. Raises StoreError."""
-    found = dict[RecordRef, frozenset[str]]()
+    found = dict[RecordRef, FileLinks]()
     for manifest in manifests:
-        links = manifest.links
+        links, sources = manifest.links, manifest.sources
         for entry in manifest.entries:
             may_have_files = entry.resource_type in WITH_FILES and entry.media_type == FHIR_JSON
-            if may_have_files and (ids := _files_of(vault, manifest, entry, links.get(entry.index, {}))):
-                found[manifest.ref(entry.index)] = ids
+            if may_have_files and (urls := _files_of(vault, manifest, entry, links.get(entry.index, {}))):
+                found[manifest.ref(entry.index)] = FileLinks(urls, sources.get(entry.index, ""))
     return found
 
 
-def _files_of(vault: Vault, manifest: Manifest, entry: ManifestEntry, links: Mapping[str, str]) -> frozenset[str]:
+def _files_of(vault: Vault, manifest: Manifest, entry: ManifestEntry, links: Mapping[str, str]) -> tuple[str, ...]:
     try:
         resource = json.loads(vault.open_entry(manifest, entry))
     except Rejected:  # The record is lost or damaged, so its file may be any that came with it.
-        return frozenset(str(one.resource_id) for one in manifest.entries if one.resource_type == "Binary")
-    return frozenset(links.get(one, "").removeprefix("Binary/") or file_id(one) for one in file_addresses(resource))
+        return tuple(f"Binary/{one.resource_id}" for one in manifest.entries if one.resource_type == "Binary")
+    return tuple(links.get(one, one) for one in file_addresses(resource))
 
 
 def records_of_files(manifests: Iterable[Manifest]) -> Mapping[str, Sequence[RecordRef]]:

@@ -18,7 +18,7 @@ from p2pledger.health.records.commitments import FHIR_JSON, SALT_BYTES, commit
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.primitives.text import text_of
-from p2pledger.records.consent_names import FILES, SEVERAL, Names, unenforceable
+from p2pledger.records.consent_names import EXTERNAL, FILES, SEVERAL, Names, unenforceable
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.records.multi_month import lasting_mark
 from p2pledger.records.uncovered_labels import unopened
@@ -270,10 +270,15 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
 
 
 def _files(references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
-    """Return the handles of these records' files. A permission leaves out a file that another record has too."""
+    """Return the handles of these records' files.
+
+    A permission leaves out a file that another record has too, and one that only shares its id with a record's file.
+    """
     keys = {FILES + one for one in references}
-    others = () if is_denied else (name for name in names.handles if name.startswith(FILES) and name not in keys)
-    return names.any_under(keys) - names.any_under(others)
+    if is_denied:
+        return names.any_under(keys)
+    own = {one for key in keys for one in names.any_under([key]) - names.any_under([EXTERNAL + key])}
+    return own - names.any_under(name for name in names.handles if name.startswith(FILES) and name not in keys)
 
 
 def meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:

@@ -11,7 +11,8 @@ file is JSON and contains no secrets:
 A record has one handle per copy, and `copies/Observation/9` is the handle that excludes future copies. The optional
 "lasting" list describes the records that span several months, and the handle `lasting` is the key for the marks that
 exclude future records of that kind (see `multi_month.py`). `files/DocumentReference/4` has the handles of the records
-that hold that document's files.
+that hold that document's files. `external/files/DocumentReference/4` repeats those that only share their id with a file
+that the document has on another server.
 """
 
 import json
@@ -47,7 +48,7 @@ from p2pledger.wallet.keyring import Custodian
 
 SEVERAL = "several/"
 """The prefix that marks a FHIR reference as ambiguous, because several source servers use it for different things."""
-FILES = "files/"
+FILES, EXTERNAL = "files/", "external/"
 _EVERYWHERE = re.compile(r"/[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
 """Matches a UUID, which identifies the same thing on every server."""
 _FORMAT = "p2pledger/names/1"
@@ -173,16 +174,19 @@ def with_files(names: Names, custodian: Custodian, manifests: Sequence[Manifest]
     """Add the handles of each record's files, so that a consent that names the record covers its content too."""
     lineage, holding = Lineage(manifests), records_of_files(manifests)
     found = defaultdict[str, set[bytes]](set)
+    sources = {manifest.batch_id: manifest.sources for manifest in manifests}
     for manifest in manifests:
         for entry in manifest.entries:
-            for file in files.get(manifest.ref(entry.index), ()) if entry.fhir_id is not None else ():
-                firsts = map(lineage.first, holding.get(file, ()))
-                found[f"{FILES}{entry.resource_type}/{entry.fhir_id}"] |= {
-                    record_handle(one.batch_id, one.index) for one in firsts
-                }
-                found[copies_name(f"{FILES}{entry.resource_type}/{entry.fhir_id}")].add(
-                    custodian.handle(manifest.pid, "author", copies_name(f"Binary/{file}"))
-                )
+            if entry.fhir_id is None or (links := files.get(manifest.ref(entry.index))) is None:
+                continue
+            key = f"{FILES}{entry.resource_type}/{entry.fhir_id}"
+            for file in links.ids:
+                found[copies_name(key)].add(custodian.handle(manifest.pid, "author", copies_name(f"Binary/{file}")))
+                for held in holding.get(file, ()):
+                    first = lineage.first(held)
+                    found[key].add(handle := record_handle(first.batch_id, first.index))
+                    if links.means_another(file, sources[held.batch_id].get(held.index, "")):
+                        found[EXTERNAL + key].add(handle)
     listed = {name: sorted(handles) for name, handles in found.items() if handles}
     others = {name: tuple(more) for name, (_, *more) in listed.items() if more}
     handles = {name: first for name, (first, *_) in listed.items()}

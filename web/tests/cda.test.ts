@@ -67,6 +67,21 @@ test('a large file in a vault is put together from its parts, which are erased w
   expect(await attachmentsOf(entry)[0]!.open()).toBeNull()
 })
 
+test.each([
+  ['', 'https://tal.example/fhir/Binary/1', false],
+  ['tal.example/fhir', 'Binary/1', false],
+  ['', 'https://berg.example/fhir/Binary/1', true],
+  ['', 'Binary/1', true],
+])('a record from "%s" with a link to %s shows and erases the file from berg: %s', async (server, url, isOwn) => {
+  const data = new TextEncoder().encode(JSON.stringify({ resourceType: 'Binary', data: btoa('scan') }))
+  const file = { mediaType: 'application/fhir+json', data, stored: { origin: { server: 'berg.example/fhir' } } }
+  const resource = { resourceType: 'DocumentReference', content: [{ attachment: { url } }] }
+  const record = { stored: { origin: { server, links: new Map() } } }
+  const entry = { resource, record, source: { binary: () => file } } as unknown as Entry
+  expect((await attachmentsOf(entry)[0]!.open()) !== null).toBe(isOwn)
+  expect(await fileRecordsOf(entry)).toEqual(isOwn ? [file] : [])
+})
+
 test('text is decoded as its XML declaration says', () => {
   const declaration = new TextEncoder().encode('<?xml version="1.0" encoding="ISO-8859-2"?>')
   expect(textOf({ mediaType: 'text/xml', data: Uint8Array.of(...declaration, 0xb3) })).toMatch(/ł$/)

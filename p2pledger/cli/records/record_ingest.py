@@ -110,7 +110,9 @@ def ingest(
 
     _reject_both_modes(one_time, without_release)
     given = patients_given(patients, table)
-    charts = Charts(connection.home().layout.root, click.get_current_context().with_resource(_listing(list_file)))
+    source = server_named(source) if source else ""
+    on_left_out = click.get_current_context().with_resource(_listing(list_file))
+    charts = Charts(connection.home().layout.root, on_left_out, source)
     with progress_bar("reading") as report:
         charts.read(files, report)
     for warning in charts.missing_pages():
@@ -118,14 +120,9 @@ def ingest(
     chosen = _chosen(charts, given)
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
-    described = set(charts.described)
-    for name, (pid, _) in chosen.items():
-        identifying = charts.identifying(name)
-        if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
-            _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
-        confirm_cda_patients(vault, pid, identifying, yes)
+    _confirm_patients(vault, charts, {name: pid for name, (pid, _) in chosen.items()}, source, yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
-    origin = replace(origin, source=server_named(source) if source else "")
+    origin = replace(origin, source=source)
     taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault), locks_of(connection))
 
     async def commit(ledger: "LedgerClient") -> None:
@@ -193,6 +190,16 @@ def report_heirs(heirs: "HeirRelabeller") -> None:
             f"warning: {counted(len(heirs.unreadable), 'earlier record is', 'earlier records are')} lost or damaged, "
             "so labels may be missing. Run 'vault repair', and then 'record relabel --renew'"
         )
+
+
+def _confirm_patients(vault: "Vault", charts: "Charts", pids: "Mapping[str, bytes]", source: str, yes: bool) -> None:
+    """Check each patient's records against the chart that they are to go into."""
+    described = set(charts.described)
+    for name, pid in pids.items():
+        identifying = charts.identifying(name)
+        if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
+            _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source), yes)
+        confirm_cda_patients(vault, pid, identifying, yes)
 
 
 def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:

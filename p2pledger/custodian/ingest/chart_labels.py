@@ -126,7 +126,14 @@ class ChartLabeller:
         policy = self.judges.names
         found = {place: facts for place, (_, entry) in enumerate(stored) if (facts := self.cache.get(policy, entry))}
         missing = [place for place in range(len(stored)) if place not in found]
-        items = LazySequence(lambda index: self._item(index, stored[missing[index]], unreadable), len(missing))
+        batches = {stored[place][0].batch_id: stored[place][0] for place in missing}
+        sources = {batch_id: one.sources for batch_id, one in batches.items()}
+
+        def item(index: int) -> ExtractedResource:
+            manifest, entry = one = stored[missing[index]]
+            return replace(self._item(index, one, unreadable), source=sources[manifest.batch_id].get(entry.index, ""))
+
+        items = LazySequence(item, len(missing))
         for place, facts in zip(missing, self.judges.facts(items) if missing else (), strict=True):
             (manifest, entry), found[place] = stored[place], facts
             if manifest.ref(entry.index) not in (unreadable or ()):

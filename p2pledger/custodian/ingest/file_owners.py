@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from functools import cached_property
 
-from p2pledger.fhir.attachments import REPORTS, WITH_FILES, file_addresses, file_id
+from p2pledger.fhir.attachments import REPORTS, WITH_FILES, FileLinks, file_addresses, file_id
+from p2pledger.fhir.identity import name_of, source_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import attached_to
 
@@ -29,9 +30,10 @@ class FileOwners:
         """Return the record that gives this one its class, date, authors and encounter.
 
         A Binary has none of these, so it takes those of its document or report. A consent that excludes the document's
-        visit or year then excludes its file too.
+        visit or year then excludes its file too. A record that links to this id on another server is the last resort.
         """
-        return next((one for one in self.of(item) if one.resource_type in REPORTS), item)
+        reports = [one for one in self.of(item) if one.resource_type in REPORTS]
+        return min(reports, key=lambda one: _means_another(one, item), default=item)
 
     @cached_property
     def _places(self) -> tuple[dict[str, int], dict[str, list[int]]]:
@@ -44,3 +46,7 @@ class FileOwners:
                 for address in file_addresses(one.resource):
                     by_file[file_id(address)].append(place)
         return by_name, by_file
+
+
+def _means_another(record: ExtractedResource, file: ExtractedResource) -> bool:
+    return FileLinks.of(record.resource, source_of(record)).means_another(str(name_of(file)), source_of(file))

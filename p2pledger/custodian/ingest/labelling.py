@@ -19,12 +19,14 @@ import hashlib
 import json
 import os
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.label_settings import SETTINGS, LabelSettings
+from p2pledger.fhir.attachments import FileLinks
 from p2pledger.fhir.code_tables import (
     UNCLASSIFIED,
     CodeTable,
@@ -37,6 +39,7 @@ from p2pledger.fhir.code_tables import (
 )
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.file_contents import findings_in
+from p2pledger.fhir.identity import source_of
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
@@ -58,6 +61,8 @@ class RecordFacts:
     direct: set[Label]
     """Those of its own labels that are not due to the diagnoses that a visit lists."""
     is_unjudged: bool
+    files: FileLinks | None = None
+    """Its server and its links to files, if it is a Binary or refers to one."""
 
 
 def spread(
@@ -69,7 +74,23 @@ def spread(
 ) -> list[set[Label]]:
     """Return each record's labels, including those that it inherits. The other arguments are as for `inherited`."""
     links, own, direct = [one.links for one in facts], [one.own for one in facts], [one.direct for one in facts]
-    return inherited(links, own, earlier, identified, direct=direct, is_wide=is_wide)
+    labels = inherited(links, own, earlier, identified, direct=direct, is_wide=is_wide)
+    for index in _unclaimed_files(facts):
+        labels[index].add("R")
+    return labels
+
+
+def _unclaimed_files(facts: Sequence[RecordFacts]) -> Iterator[int]:
+    """Yield the position of each Binary whose id records mean only on other servers, so that it belongs to none."""
+    files = {index: one.files.source for index, one in enumerate(facts) if one.files and one.links.kind == "Binary"}
+    referrers = defaultdict[str, list[FileLinks | None]](list)
+    for one in facts if files else ():
+        for name in (name for kind, name in one.links.references if kind in (None, "Binary")):
+            referrers[name].append(one.files)
+    for index, source in files.items():
+        found = [(name, one) for name in facts[index].links.names for one in referrers.get(name, ())]
+        if found and all(one is not None and one.means_another(name, source) for name, one in found):
+            yield index
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +172,10 @@ class LabellingPolicy:
         found = []
         for item, answer in zip(items, self.ask(items), strict=True):
             own, is_unjudged = self.own_labels(item, answer)
-            found.append(RecordFacts(RecordLinks.of(item), own, self.direct_labels(item, answer, own), is_unjudged))
+            links = RecordLinks.of(item)
+            has_files = links.kind == "Binary" or any(kind == "Binary" for kind, _ in links.references)
+            files = FileLinks.of(item.resource, source_of(item)) if has_files else None
+            found.append(RecordFacts(links, own, self.direct_labels(item, answer, own), is_unjudged, files))
         return found
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:

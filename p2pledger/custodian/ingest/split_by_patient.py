@@ -19,10 +19,13 @@ from typing import Any, BinaryIO, TypeAlias
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE, cda_record
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.spool import LazySequence, Spool
+from p2pledger.fhir.attachments import FileLinks, file_addresses, file_id
 from p2pledger.fhir.cda import names_cda_root
 from p2pledger.fhir.clinical_dates import months_of
+from p2pledger.fhir.identity import is_server, source_of
 from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
+from p2pledger.fhir.resources import server_of
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, read
 from p2pledger.fhir.subjects import SEVERAL, PatientResolver, Subjects, attached_to, subjects_inside
 from p2pledger.fhir.xml_text import looks_like_xml
@@ -111,12 +114,13 @@ def _forget(why: str, place: str) -> None:
 class Charts:
     """The resources that were read so far, sorted by patient."""
 
-    def __init__(self, folder: Path | None = None, on_left_out: OnLeftOut = _forget) -> None:
+    def __init__(self, folder: Path | None = None, on_left_out: OnLeftOut = _forget, source: str = "") -> None:
         """Start with no resources. The temporary file goes into `folder`, or into the system's default.
 
-        `on_left_out` is called with the reason and the place of everything that is left out.
+        `on_left_out` is called with the reason and the place of everything that is left out. `source` is the server
+        that exported the files, for those that do not name it.
         """
-        self._on_left_out = on_left_out
+        self._on_left_out, self._source = on_left_out, source
         self.left_out: dict[str, LeftOutCount] = {}
         self._pages: list[tuple[str, BundleEnd]] = []
         """The Bundles that may be pages of a longer result, each with the name of its file."""
@@ -136,6 +140,12 @@ class Charts:
         self._shared: list[_Shared] = []
         self._names: dict[str, int] = {}
         """The index of the shared resource that each reference resolves to."""
+        self._files: dict[str, list[int]] = defaultdict(list)
+        """By `Binary/id`, the indices of the shared resources with that id, which may be from different servers."""
+        self._local_files: set[str] = set()
+        """The ids of the files that a record links to without naming a server."""
+        self._sources: dict[int, str] = {}
+        """By spool position, the servers of the files and linking records that were looked at."""
         self._attached: dict[str, list[int]] = defaultdict(list)
         """By reference, the shared resources that are attached to its target, such as a Provenance."""
         self._wanted: set[int] = set()
@@ -249,13 +259,18 @@ class Charts:
         at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle, description)))
         if description is not None or found.resource_type == "Patient":
             self._identifying.add(at)
+        if b"Binary" in found.data:
+            self._local_files.update(file_id(x) for x in file_addresses(found.resource) if x.startswith("Binary/"))
         subjects = self._people.add(found.resource, found.full_url)
         self._inside += [(place, subjects, one) for one in subjects_inside(found.resource, found.full_url) if one]
         if subjects:
             self._about.setdefault(subjects, array("Q")).append(at)
             return
         for name in _names_of(found):
-            self._names.setdefault(name, len(self._shared))
+            if name.startswith("Binary/"):
+                self._files[name].append(len(self._shared))
+            else:
+                self._names.setdefault(name, len(self._shared))
         for reference in attached_to(found.resource):
             self._attached[_plain(reference)].append(len(self._shared))
         self._shared.append(_Shared(at, found.resource_type, place, bundle is not None))
@@ -313,7 +328,7 @@ class Charts:
             kept = self._kept(at)
             digest.update(b"\n" + kept.data if number else kept.data)
             data = kept.description or kept.data
-            self._add_named(data, wanted)
+            self._add_named(at, data, wanted)
             if self._attached:
                 resource = json.loads(data)
                 self._add(self._attached.get(f"{resource['resourceType']}/{resource.get('id')}", ()), wanted)
@@ -341,18 +356,34 @@ class Charts:
             if index not in self._wanted:
                 self.leave_out(f"{one.kind} that no record of these patients names", one.place)
 
-    def _add_named(self, data: bytes, wanted: set[int]) -> None:
+    def _add_named(self, at: int, data: bytes, wanted: set[int]) -> None:
         """Add the shared resources that a record refers to, directly or through each other, to `wanted`."""
         for match in _REFERENCE.finditer(data):
             address = (match[1] or match[2].partition(b"?")[0]).decode().replace("\\/", "/")
-            index = self._names.get(_plain(address))
+            index = self._file_at(address, at) if _plain(address) in self._files else self._names.get(_plain(address))
             self._add(() if index is None else (index,), wanted)
+
+    def _file_at(self, address: str, record: int) -> int | None:
+        """Return the Binary that a record's link means. One with the same id may be another patient's."""
+        links, file = FileLinks((address,), self._source_at(record)), file_id(address)
+        for index in self._files[_plain(address)]:
+            source = self._source_at(self._shared[index].at)
+            is_unclear = server_of(address) and not is_server(source) and not is_server(links.source)
+            if not links.means_another(file, source) and not (is_unclear and file in self._local_files):
+                return index
+        return None
+
+    def _source_at(self, at: int) -> str:
+        if at not in self._sources:
+            self._sources[at] = source_of(self._extracted([at], 0))
+        return self._sources[at]
 
     def _add(self, shared: Iterable[int], wanted: set[int]) -> None:
         for index in shared:
             if index not in wanted:
                 wanted.add(index)
-                self._add_named(self._kept(self._shared[index].at).data, wanted)
+                at = self._shared[index].at
+                self._add_named(at, self._kept(at).data, wanted)
 
     def _cut(self, places: Sequence[int]) -> Iterator[Sequence[int]]:
         start = size = 0
@@ -372,7 +403,9 @@ class Charts:
         resource: Resource = json.loads(kept.description or kept.data, parse_float=str)
         around = {} if kept.bundle is None else self._around[kept.bundle]
         media_type = FHIR_JSON if kept.description is None else CDA_MEDIA_TYPE
-        return ExtractedResource(index, kept.data, resource, kept.full_url, around, kept.place, media_type)
+        return ExtractedResource(
+            index, kept.data, resource, kept.full_url, around, kept.place, media_type, self._source
+        )
 
 
 def _added(progress: Progress, before: int, total: int, done: int) -> None:

@@ -35,7 +35,7 @@ from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
-from p2pledger.gateway.sources.vault_links import VaultLinks
+from p2pledger.gateway.sources.vault_links import VaultLinks, source_server
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -162,7 +162,8 @@ class VaultReader:
         ):
             readable, open_records = (await self._readable(query, requester, patient))[0], self.sessions.open
             is_within_limits = partial(gate.is_within_limits, query)
-            files = VaultFiles(readable, partial(open_records, requester), is_within_limits, self.file_space)
+            source = partial(source_server, requester)
+            files = VaultFiles(readable, partial(open_records, requester), source, is_within_limits, self.file_space)
             if (found := await files.find(identifier)) is not None:
                 granted = self._grant(requester, found[0]).for_file(found[1], patient)
                 if (page := gate.select_granted(query, [granted])).records:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.attachments import whole_file_id
+from p2pledger.fhir.attachments import FileLinks, file_addresses, whole_file_id
 from p2pledger.fhir.cda import ClinicalDocument, read_cda
 from p2pledger.fhir.file_contents import part_ids
 from p2pledger.fhir.inheritance import RecordLinks
@@ -42,6 +42,8 @@ class VaultFiles:
 
     readable: Sequence[Readable]
     open: Callable[[Sequence[Readable]], Awaitable[list[OpenedRecord]]]
+    source: Callable[[Readable], Awaitable[str]]
+    """Asks the custodian which server a record came from."""
     is_within_limits: Callable[[ExtractedResource], bool]
     space: FileSpace
 
@@ -82,9 +84,20 @@ class VaultFiles:
         return False
 
     async def _point_to(self, records: Sequence[Readable], file: Readable) -> bool:
-        items = (_parsed(one) for one in await self.open(records) if one.media_type == FHIR_JSON)
         target = ("Binary", file.record.resource_id)
-        return any(target in RecordLinks.of(one).references and self.is_within_limits(one) for one in items)
+        for one, opened in zip(records, await self.open(records), strict=True):
+            if opened.media_type != FHIR_JSON or target not in RecordLinks.of(item := _parsed(opened)).references:
+                continue
+            if self.is_within_limits(item) and not await self._means_another(one, item, file):
+                return True
+        return False
+
+    async def _means_another(self, record: Readable, item: ExtractedResource, file: Readable) -> bool:
+        """Return whether a record means a file with the same id on another server."""
+        if not _is_apart(record, file) and not any("://" in one for one in file_addresses(item.resource)):
+            return False  # This spares the usual download two requests.
+        links = FileLinks.of(item.resource, await self.source(record))
+        return links.means_another(str(file.record.resource_id), await self.source(file))
 
     async def _content(self, file: Readable, binary: ExtractedResource) -> FileContent | None:
         """Return a Binary's data, or else its parts. Only one part is in memory at a time."""

@@ -67,6 +67,13 @@ class VaultLinks:
         return found[record.ref]
 
 
+async def source_server(requester: Requester, one: Readable) -> str:
+    """Return the server that a record came from, or an empty string if that is unknown. Raises VaultUnreachable."""
+    record = one.record
+    origins = await _origins(requester, one, record.resource_class, record.resource_type, record.resource_id)
+    return next((origin.server for origin in origins if origin.ref == record.ref), "")
+
+
 async def _served_names(requester: Requester, one: Readable, targets: set[str]) -> dict[str, str]:
     """Return the `Type/id` under which the gateway serves each of these `Type/name`."""
     found = {target: target for target in targets if is_server_id(target.partition("/")[2])}
@@ -77,11 +84,13 @@ async def _served_names(requester: Requester, one: Readable, targets: set[str]) 
     return found
 
 
-async def _origins(requester: Requester, one: Readable, resource_class: str, kind: str) -> list[RecordOrigin]:
+async def _origins(
+    requester: Requester, one: Readable, resource_class: str, kind: str, identifier: str | None = None
+) -> list[RecordOrigin]:
     """List the records of a type in the chart of `one`. A vault of release 0.3.0 has noted no links, and lists none."""
     keys, custodian, found = requester.keys, one.custodian, list[RecordOrigin]()
     while True:
-        window = RecordWindow((resource_class,), (kind,), len(found), WINDOW_RECORDS_MAX, is_essential=True)
+        window = RecordWindow((resource_class,), (kind,), len(found), WINDOW_RECORDS_MAX, identifier, is_essential=True)
         listing = ListSummaryPage(Bytes16(keys.organisation), Bytes16(one.ticket.pid), requester.purpose, (window,))
         question = listing if requester.colleague is None else ListCosigned(requester.colleague, listing)
         try:

@@ -1,5 +1,7 @@
 """Documents in vault mode: IHE MHD's transactions, files in parts, and files that were stored by themselves."""
 
+import json
+
 import pytest
 
 from p2pledger.gateway.files.content import CHUNK_BYTES
@@ -9,7 +11,7 @@ from tests.mhd import SOURCE_ID, locations, order_number, provide
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import entries
-from tests.unit.gateway.vaults import finding, vault_place
+from tests.unit.gateway.vaults import ANN, finding, vault_place
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
@@ -87,3 +89,22 @@ async def test_an_ingested_cda_file_is_served_as_a_document_that_cannot_be_updat
         assert (found["description"], found["subject"]) == ("Transfer summary", {"reference": "Patient/ann"})
         assert (await place.ask("GET", found["content"][0]["attachment"]["url"])).content == cda()
         assert (await place.ask("PUT", f"DocumentReference/{found['id']}", found)).status_code == 405
+
+
+@pytest.mark.extended("privacy")
+async def test_a_link_to_another_server_does_not_open_a_file_whose_own_record_the_token_cannot_read(tmp_path):
+    berg, about = "https://berg.example/fhir", {"subject": {"reference": "Patient/ann"}}
+    links = [{"attachment": {"url": one}} for one in ("https://tal.example/fhir/Binary/1", f"{berg}/Binary/2")]
+    records = [
+        {"resourceType": "DocumentReference", "id": "letter", "content": links, **about},
+        {"resourceType": "DiagnosticReport", "id": "report", "presentedForm": [{"url": "Binary/1"}], **about},
+        *({"resourceType": "Binary", "id": one, "contentType": "text/plain", "data": "d2VsbA=="} for one in "12"),
+    ]
+    listed = [{"fullUrl": f"{berg}/{one['resourceType']}/{one['id']}", "resource": one} for one in records]
+    async with vault_place(tmp_path, sample=False) as place:
+        bundle = {"resourceType": "Bundle", "type": "collection", "entry": listed}
+        await place.custodian.take_in(json.dumps(bundle).encode(), [ANN])
+        place.hospital.ward.chain.tick()
+        for scope, expected in (("user/*.rs", [200, 200]), ("user/DocumentReference.rs user/Binary.r", [404, 200])):
+            assert ids(await place.ask("GET", "DocumentReference?patient=ann", scope=scope)) == ["letter"]
+            assert [(await place.ask("GET", f"Binary/{one}", scope=scope)).status_code for one in "12"] == expected

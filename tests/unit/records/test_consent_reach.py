@@ -50,10 +50,12 @@ PSY = {"meta": {"security": labels("PSY")["securityLabel"]}}
 class Chart:
     """Files that were taken in one after the other, and what consents decide about their records."""
 
-    def __init__(self, *files: list[dict[str, Any]], held: Sequence[Consent] = (), tells_reasons: bool = False) -> None:
+    def __init__(
+        self, *files: list[dict[str, Any]], held: Sequence[Consent] = (), tells_reasons: bool = False, source: str = ""
+    ) -> None:
         """`held` are the consents that stand on the chain meanwhile; `tells_reasons`: it has rules 2."""
         self._held, self.vault = held, Vault(MemoryStore(), CUSTODIAN.box)
-        self._tells_reasons = tells_reasons
+        self._tells_reasons, self._source = tells_reasons, source
         self.manifests = [self._taken_in(resources) for resources in files]
         names = names_of(
             CUSTODIAN, PID, self.manifests, lasting(self.vault, self.manifests), tells_reasons=tells_reasons
@@ -63,6 +65,8 @@ class Chart:
     def _taken_in(self, resources: list[dict[str, Any]]) -> Manifest:
         people = [{"resourceType": "Patient", "id": "ann"}, *resources]
         bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in people]}
+        if self._source:
+            bundle["link"] = [{"relation": "self", "url": self._source}]
         origin = IngestContext(
             CUSTODIAN,
             received=datetime(2026, 12, 1, tzinfo=UTC),

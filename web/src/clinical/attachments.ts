@@ -3,7 +3,7 @@
 import { type Bytes, joined, utf8 } from '../core/bytes'
 import { type Entry, idOf, resourceOf } from './entries'
 import { type Json, listOf } from './fhir'
-import { type Source, type SourceRecord, isExternal } from './source'
+import { type Source, type SourceRecord, isExternal, isFromAnotherServer } from './source'
 
 /** `isNarrative` marks the text of a record, which is not a file. */
 export interface Content { mediaType: string; data: Bytes; isNarrative?: boolean }
@@ -22,7 +22,8 @@ function decoded({ contentType, data }: Json): Content {
 async function binaryAt({ source, record }: Entry, attachment: Json): Promise<SourceRecord | null> {
   const url = String(attachment.url ?? '')
   const name = record.stored?.origin?.links.get(url) ?? url
-  return !isExternal(url, record) && /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(name) ? source.binary(idOf(name)) : null
+  const file = !isExternal(url, record) && /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(name) ? await source.binary(idOf(name)) : null
+  return file && !isFromAnotherServer(file, url, record) ? file : null
 }
 
 /** Fetch the parts in which a vault keeps a large file (p2pledger/fhir/file_contents.py). Null stands for a missing one. */

@@ -63,5 +63,11 @@ export function isExternal(reference: string, record: SourceRecord): boolean {
   return own !== '' && !own.startsWith('from ') && named !== undefined && plainServer(named) !== own
 }
 
+/** Whether `target` only has the id that a reference in `record` names, because it came from another server. */
+export function isFromAnotherServer(target: SourceRecord, reference: string, record: SourceRecord): boolean {
+  const servers = [plainServer(serverOf(reference) ?? originServerOf(record)), originServerOf(target)]
+  return servers.every((one) => one !== '' && !one.startsWith('from ')) && servers[0] !== servers[1]
+}
+
 export const recordKey = (batch: Bytes, index: number): string => `${hex(batch)}/${index}`
 export const fromVault = (stored: OwnRecord): SourceRecord => ({ key: recordKey(stored.batch, stored.index), mediaType: stored.mediaType, data: stored.data, stored })
