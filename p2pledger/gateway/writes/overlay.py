@@ -82,6 +82,7 @@ class _Write:
     patient: str | None
     """None for a record of the directory. A new patient may have only a temporary id, or none."""
     referred: Collection[tuple[str, str]] = ()
+    has_kept_labels: bool = False
 
     @property
     def is_create(self) -> bool:
@@ -154,6 +155,7 @@ class OverlayWriter:
             await self._enrol(query, [write], [change])
         is_created_by_put = write.is_create and request.method == "PUT"
         is_as_sent = plan.requests[0].is_as_sent and request.method != "PATCH"
+        stored = replace(stored, has_kept_labels=write.has_kept_labels)
         return replace(stored, is_created_by_put=is_created_by_put, is_as_sent=is_as_sent)
 
     async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
@@ -260,7 +262,9 @@ class OverlayWriter:
             if kind == "Patient" and request.match is None and await self._patients.is_free(query, identifier):
                 return await self._check_create(conditions, request, new, siblings)
             (record,) = (await self.records.read(query, kind, identifier)).records
-        return await self._check_update(conditions, record, next_version(record.item, item), request.match)
+        updated = next_version(record.item, item)
+        write = await self._check_update(conditions, record, updated, request.match)
+        return replace(write, has_kept_labels=updated is not item)
 
     async def _check_create(
         self, conditions: Conditions, request: WriteRequest, new: Collection[str], siblings: Mapping[str, str | None]

@@ -55,6 +55,8 @@ class Stored:
     is_created_by_put: bool = False
     is_as_sent: bool = True
     """False if the record is not the request's body, as after a patch or with conditional references."""
+    has_kept_labels: bool = False
+    """Whether the record has labels of its earlier version that the request's body lacks."""
 
 
 class RecordWriter(Protocol):

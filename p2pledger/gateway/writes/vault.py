@@ -124,6 +124,7 @@ class _Update(NamedTuple):
     item: ExtractedResource
     patient: str
     earlier: Readable
+    has_kept_labels: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,10 +185,11 @@ class VaultWriter:
         if before.place == STORED_FILE:
             raise RequestError(_STORED_FILE)
         await self._require_visible(query, patient, sources(item) - sources(before))
-        return _Update(next_version(before, item), patient, earlier)
+        new = next_version(before, item)
+        return _Update(new, patient, earlier, new is not item)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
-        item, patient, earlier = update
+        item, patient, earlier, has_kept_labels = update
         pid = earlier.ticket.pid
         change = Change(pid, "update", name_of(item))
         async with query.trail.writing([change]):
@@ -196,7 +198,7 @@ class VaultWriter:
             except Rejected as error:
                 raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
             change.name = versioned(change.name, version_id(taken.ref))
-        return Stored(item.resource["id"], f'W/"{version_id(taken.ref)}"')
+        return Stored(item.resource["id"], f'W/"{version_id(taken.ref)}"', has_kept_labels=has_kept_labels)
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)

@@ -245,8 +245,11 @@ async def test_a_resent_document_keeps_its_label(place):
     label = [{"coding": HIV["meta"]["security"]}]
     place.patient("ann", letter | FIRST | {"securityLabel": label})
     place.consent("ann", scope=Scope(labels=None))
-    assert (await send(place, "PUT", "DocumentReference/letter", letter)).status_code == 200
-    assert stored(place, "DocumentReference/letter")["securityLabel"] == label
+    for _ in range(2):  # The second time, the feed sends the reply that it got.
+        answer = await send(place, "PUT", "DocumentReference/letter", letter)
+        assert answer.status_code == 200
+        assert stored(place, "DocumentReference/letter")["securityLabel"] == label
+        letter = answer.json()
 
 
 async def test_a_patch_tells_nothing_to_a_token_that_cannot_read(place):

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.gateway.files.content import CHUNK_BYTES
 from p2pledger.gateway.writes import vault_files
 from tests.cda import HIV_TEST, PATIENT, cda
@@ -108,3 +109,21 @@ async def test_a_link_to_another_server_does_not_open_a_file_whose_own_record_th
         for scope, expected in (("user/*.rs", [200, 200]), ("user/DocumentReference.rs user/Binary.r", [404, 200])):
             assert ids(await place.ask("GET", "DocumentReference?patient=ann", scope=scope)) == ["letter"]
             assert [(await place.ask("GET", f"Binary/{one}", scope=scope)).status_code for one in "12"] == expected
+
+
+@pytest.mark.extended("privacy")
+async def test_a_resent_document_keeps_its_label(tmp_path):
+    label = [coding_of("N")]
+    letter = {"resourceType": "DocumentReference", "id": "letter", "subject": {"reference": "Patient/ann"}}
+    async with vault_place(tmp_path, sample=False) as place:
+        await place.take(letter | {"meta": {"security": label}})
+        place.hospital.ward.chain.tick()
+        assert ids(await place.ask("GET", "DocumentReference?patient=ann")) == ["letter"]
+        answer = await place.ask("GET", "DocumentReference/letter")
+        for status in ("current", "superseded"):  # The second time, the feed sends the reply that it got.
+            match = {"If-Match": answer.headers["etag"]}
+            answer = await place.ask("PUT", "DocumentReference/letter", letter | {"status": status}, **match)
+            letter = answer.json()
+            place.hospital.ward.chain.tick()
+            stored = (await place.ask("GET", "DocumentReference/letter")).json()
+            assert (stored["status"], stored["meta"]["security"]) == (status, label)

@@ -86,7 +86,7 @@ def _as_sent(data: bytes, stored: Stored) -> bytes:
         resource = read_members(dict[str, msgspec.Raw], data, "a resource")
         sent = read_members(dict[str, msgspec.Raw], resource.pop("meta", b"{}"), "an object")
         meta: dict[str, object] = {name: sent[name] for name in sent if name not in ("versionId", "lastUpdated")}
-        if stored.tag is not None:
+        if stored.tag is not None and not stored.has_kept_labels:  # Sent again with it, the body would remove them.
             meta["versionId"] = stored.tag.removeprefix("W/").strip('"')
         return msgspec.json.encode({**resource, "id": stored.identifier, **({"meta": meta} if meta else {})})
     return b""
