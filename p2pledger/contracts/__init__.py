@@ -8,10 +8,14 @@ editors, mypy and pytest.
 from collections.abc import Callable
 from typing import Any, Generic, NamedTuple, NewType, TypeVar
 
+from p2pledger.contracts import hashing
+
 Id = NewType("Id", bytes)
 """16 bytes that identify a person or an organisation, or a random handle."""
 Hash = NewType("Hash", bytes)
 """32 bytes: a salted commitment to something that stays off the chain."""
+Code = NewType("Code", str)
+"""A short identifier from outside the chain, such as J1100. Its form (`values.CODE_RULE`) leaves no room for text."""
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -52,7 +56,47 @@ class Unmet(Exception):
 
 
 class Table(dict[K, V], Generic[K, V]):
-    """A table in the contract's own state. Rows are read by key; a contract cannot iterate over them."""
+    """A table in the contract's own state. A contract reads its rows by key, and clients can list them.
+
+    Other contracts may read a table that is `public`.
+    """
+
+    def __init__(self, *rows: Any, public: bool = False) -> None:
+        super().__init__(*rows)
+
+
+class OrderedTable(Table[K, V]):
+    """A table whose first keys a contract can take, however many rows it has.
+
+    `per` names the first fields of the key. Each of their values then has a list of its own.
+    """
+
+    def __init__(self, *, per: str | tuple[str, ...] = (), public: bool = False) -> None:
+        super().__init__()
+
+    def first(self, count: int, *group: object) -> tuple[K, ...]:
+        """Return up to `count` of the smallest keys whose `per` fields have these values, in ascending order."""
+        keys: list[Any] = list(self)
+        return tuple(sorted(key for key in keys if not group or key[: len(group)] == group)[:count])
+
+
+class ForeignTable(dict[K, V], Generic[K, V]):
+    """A public table of another contract, which this contract can read by key."""
+
+    def __init__(self, contract: str, table: str) -> None:
+        super().__init__()
+
+
+class Index:
+    """Lets clients list a table's rows by these fields."""
+
+    def __init__(self, table: Table[Any, Any], *fields: str) -> None:
+        self.table, self.fields = table, fields
+
+
+def sha256(*values: bool | int | str | bytes) -> Hash:
+    """Return the SHA-256 hash of some values, for example to open a salted commitment."""
+    return Hash(hashing.sha256(*values))
 
 
 EMITTED: list[tuple[Any, ...]] = []

@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from p2pledger.contracts.program import Program
 from p2pledger.contracts.tree import Tree
+from p2pledger.contracts.values import Type
 
 Subject = Literal["purpose", "role", "kind"]
 VISITS_MAX = 500_000
@@ -91,6 +92,12 @@ def _in_field(value: _Strings, name: str) -> _Strings:
     return frozenset((name, origin) for _, origin in value)
 
 
+def _unknown(kind: Type) -> _Strings:
+    """Return the origins of a value that comes from outside the program."""
+    row = kind.parts[0] if kind.is_tuple else kind
+    return frozenset((field, "argument") for field in row.fields or ("",))
+
+
 def _unnegated(tree: Tree) -> Tree:
     return _unnegated(tree.children[0]) if tree.kind == "not" else tree
 
@@ -115,12 +122,13 @@ class _Flow:
             for name, tree in self._definitions.items():
                 if tree.kind == "constant":
                     self._add(name, self._visit(tree.children[0], ()))
+                elif tree.kind == "foreign":
+                    foreign = self._program.foreign[name].schema
+                    self._add(name, _unknown(foreign.value))
+                    self._add((name, 0), _unknown(foreign.key))
                 elif tree.kind in ("action", "admits", "holds"):
                     first, *inputs = self._program.functions[name].parameters.values()
-                    free: list[_Strings] = [
-                        frozenset((field, "argument") for field in kind.fields or ("",)) for kind in inputs
-                    ]
-                    self._enter(tree, [_FILLED_IN[first.name], *free], (tree.position,))
+                    self._enter(tree, [_FILLED_IN[first.name], *map(_unknown, inputs)], (tree.position,))
 
     def _add(self, slot: Hashable, value: _Strings) -> None:
         if not value <= self._slots[slot]:
@@ -156,10 +164,18 @@ class _Flow:
                 for number, part in enumerate(self._key(name, parts[0], calls)):
                     self._add((name, number), part)
                 self._add(name, self._visit(parts[1], calls))
+            case "load" if self._program.readable_table(name) is None:  # An item of a tuple.
+                self._union(parts, calls)
+                return self._slots[name if name in self._definitions else (calls, name)]
+            case "first":
+                group = zip(self._program.tables[name].key.fields, parts[1:], strict=False)
+                given = _NONE.union(*(_in_field(self._visit(part, calls), field) for field, part in group))
+                self.compared[calls][tree.position] = [(given, self._slots[name, 0])]
+                return self._slots[name, 0]
             case "load" | "delete":
                 self._look_up(tree, name, parts[0], calls)
                 return self._slots[name] | self._union(parts[1:], calls)
-            case "in" if parts[1].kind == "name" and parts[1].value in self._program.tables:
+            case "in" if parts[1].kind == "name" and self._program.readable_table(str(parts[1].value)):
                 self._look_up(tree, str(parts[1].value), parts[0], calls)
             case "in" | "==" | "!=":
                 self.compared[calls][tree.position] = [(self._visit(parts[0], calls), self._visit(parts[1], calls))]
@@ -172,7 +188,7 @@ class _Flow:
                 return kept | self._union(parts[1:], calls)
             case "call":
                 return self._call(tree, calls)
-            case "tuple" | "+" | "choice":
+            case "tuple" | "+" | "choice" | "item":
                 return self._union(parts, calls)
             case _:
                 self._union(parts, calls)
@@ -187,11 +203,22 @@ class _Flow:
             return self._enter(self._definitions[name], arguments, (*calls, tree.position))
         if name not in self._program.rows:
             return _NONE
-        given = zip(tree.children, arguments, self._program.rows[name].fields, strict=True)
-        return _NONE.union(*(value if part.kind == "named" else _in_field(value, at) for part, value, at in given))
+        given = zip(tree.children, arguments, self._program.rows[name].fields, strict=False)
+        values = [value if part.kind == "named" else _in_field(value, at) for part, value, at in given]
+        return _NONE.union(*values, *self._defaults(tree, calls))
+
+    def _defaults(self, call: Tree, calls: _Calls) -> list[_Strings]:
+        """Return the defaults of the fields that a call of a row's constructor leaves out."""
+        named = {part.value for part in call.children if part.kind == "named"}
+        row = self._definitions.get(str(call.value))
+        left = [] if row is None else row.code()[len(call.children) - len(named) :]
+        return [
+            _in_field(self._visit(one.children[1], calls), str(one.value)) for one in left if one.value not in named
+        ]
 
     def _key(self, table: str, key: Tree, calls: _Calls) -> list[_Strings]:
-        is_compound = bool(self._program.tables[table].key.parts)
+        schema = self._program.readable_table(table)
+        is_compound = schema is not None and bool(schema.key.parts) and not schema.key.fields
         return [self._visit(part, calls) for part in (key.children if is_compound else [key])]
 
     def _look_up(self, tree: Tree, table: str, key: Tree, calls: _Calls) -> None:

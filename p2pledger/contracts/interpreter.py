@@ -12,15 +12,19 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from p2pledger.contracts.limits import INT_MAX, INT_MIN, ITEMS_MAX
+from p2pledger.contracts.tables import TableSchema
 from p2pledger.primitives.codec import encode
 from p2pledger.state.view import Values
 
 Frame: TypeAlias = list[Any]
 Closure: TypeAlias = Callable[[Frame], Any]
+Read: TypeAlias = Callable[[bytes], bytes | None]
+Fetch: TypeAlias = Callable[["Run", bytes], bytes | None]
 
 FAULTS = ("a number is too large", "division by zero", "there is no such row", "a tuple is too long")
+FAULTS_BY_LANGUAGE = {1: FAULTS, 2: (*FAULTS, "there is no such item", "the table's contract is retired")}
 """The first reasons of every program. The reasons of its `require` statements follow, in source order."""
-OVERFLOW, DIVISION_BY_ZERO, NO_ROW, TUPLE_TOO_LONG = range(len(FAULTS))
+OVERFLOW, DIVISION_BY_ZERO, NO_ROW, TUPLE_TOO_LONG, NO_ITEM, RETIRED = range(6)
 NO_VALUE = ()
 """The result of a bare `return`. It cannot be None, which means "continue"."""
 
@@ -28,18 +32,24 @@ NO_VALUE = ()
 class Aborted(Exception):
     """A call ended with a fault or a failed `require`. The caller must discard its `Run`."""
 
-    def __init__(self, reason: int) -> None:
+    def __init__(self, reason: int, position: int = 0, key: bytes | None = None) -> None:
         self.reason = reason
         """An index into `Program.reasons`."""
+        self.position = position
+        """The node of the program's tree at which the call ended. Only the reason enters a receipt."""
+        self.key = key
+        """The key of the row that could not be read, within its contract."""
 
 
 class Run:
-    """The buffered writes and events of a call. It reaches only the state keys that start with `prefix`."""
+    """The buffered writes and events of a call. It writes only the state keys that start with `prefix`."""
 
-    __slots__ = ("added_bytes", "events", "prefix", "state", "writes")
+    __slots__ = ("added_bytes", "events", "prefix", "rows_of", "state", "writes")
 
-    def __init__(self, state: Values, prefix: bytes) -> None:
+    def __init__(self, state: Values, prefix: bytes, rows_of: Callable[[str], Read | None] = lambda _: None) -> None:
         self.state, self.prefix = state, prefix
+        self.rows_of = rows_of
+        """Returns a function that reads another contract's rows, or None if that contract is retired."""
         self.writes: dict[bytes, bytes | None] = {}
         self.events: list[tuple[str, bytes]] = []
         """The name of each event's row type, and its encoded fields."""
@@ -110,27 +120,42 @@ def branch(test: Closure, then: Closure, otherwise: Closure) -> Closure:
     return lambda frame: then(frame) if test(frame) else otherwise(frame)
 
 
-def arithmetic(operate: Callable[[int, int], int], left: Closure, right: Closure) -> Closure:
+def arithmetic(operate: Callable[[int, int], int], left: Closure, right: Closure, position: int) -> Closure:
     def run(frame: Frame) -> int:
         try:
             result = operate(left(frame), right(frame))
         except ZeroDivisionError:
-            raise Aborted(DIVISION_BY_ZERO) from None
+            raise Aborted(DIVISION_BY_ZERO, position) from None
         if not INT_MIN <= result <= INT_MAX:
-            raise Aborted(OVERFLOW)
+            raise Aborted(OVERFLOW, position)
         return result
 
     return run
 
 
-def concatenate(left: Closure, right: Closure) -> Closure:
+def concatenate(left: Closure, right: Closure, position: int) -> Closure:
     def run(frame: Frame) -> Any:
         result = left(frame) + right(frame)
         if len(result) > ITEMS_MAX:
-            raise Aborted(TUPLE_TOO_LONG)
+            raise Aborted(TUPLE_TOO_LONG, position)
         return result
 
     return run
+
+
+def item_at(items: Closure, index: Closure, position: int) -> Closure:
+    def run(frame: Frame) -> Any:
+        found, at = items(frame), index(frame)
+        if not -len(found) <= at < len(found):
+            raise Aborted(NO_ITEM, position)
+        return found[at]
+
+    return run
+
+
+def spread(operate: Callable[..., Any], operands: Closure) -> Closure:
+    """Apply a function of several values that cannot fail: `sha256`."""
+    return lambda frame: operate(*operands(frame))
 
 
 def make_tuple(items: Sequence[Closure]) -> Closure:
@@ -158,21 +183,38 @@ def row_key(table_prefix: bytes, key: Closure) -> Closure:
     return lambda frame: table_prefix + encode(key(frame))
 
 
-def has_row(key: Closure) -> Closure:
-    return lambda frame: frame[0].read(key(frame)) is not None
+def fetch_foreign(contract: str, position: int) -> Fetch:
+    """Return the counterpart of `Run.read` for another contract's rows."""
+
+    def fetch(run: Run, key: bytes) -> bytes | None:
+        read = run.rows_of(contract)
+        if read is None:  # Nobody can correct its rows any more, so they must not decide anything.
+            raise Aborted(RETIRED, position, key)
+        return read(key)
+
+    return fetch
 
 
-def load(key: Closure, decode: Callable[[bytes], Any], default: Closure | None) -> Closure:
+def has_row(fetch: Fetch, key: Closure) -> Closure:
+    return lambda frame: fetch(frame[0], key(frame)) is not None
+
+
+def load(fetch: Fetch, key: Closure, decode: Callable[[bytes], Any], default: Closure | None, position: int) -> Closure:
     def run(frame: Frame) -> Any:
-        data = frame[0].read(key(frame))
+        encoded = key(frame)
+        data = fetch(frame[0], encoded)
         fallback = None if default is None else default(frame)  # Python evaluates a default even if it is not needed.
         if data is not None:
             return decode(data)
         if fallback is None:
-            raise Aborted(NO_ROW)
+            raise Aborted(NO_ROW, position, encoded)
         return fallback
 
     return run
+
+
+def first(table: TableSchema, count: int, group: Closure) -> Closure:
+    return lambda frame: table.first(frame[0], count, group(frame))
 
 
 # Statements
@@ -215,10 +257,10 @@ def loop(slot: int, items: Closure, body: Closure) -> Closure:
     return run
 
 
-def require(test: Closure, reason: int) -> Closure:
+def require(test: Closure, reason: int, position: int) -> Closure:
     def run(frame: Frame) -> None:
         if not test(frame):
-            raise Aborted(reason)
+            raise Aborted(reason, position)
 
     return run
 
@@ -231,12 +273,32 @@ def store(key: Closure, value: Closure) -> Closure:
     return run
 
 
-def delete(key: Closure) -> Closure:
+def delete(key: Closure, position: int) -> Closure:
     def run(frame: Frame) -> None:
         encoded = key(frame)
         if frame[0].read(encoded) is None:
-            raise Aborted(NO_ROW)
+            raise Aborted(NO_ROW, position, encoded)
         frame[0].write(encoded, None)
+
+    return run
+
+
+def store_with_upkeep(table: TableSchema, key: Closure, value: Closure) -> Closure:
+    """Store a row in a table that has an index or an order. `key` gives the key itself, not its encoding."""
+
+    def run(frame: Frame) -> None:
+        row = value(frame)
+        table.put(frame[0], key(frame), row)
+
+    return run
+
+
+def delete_with_upkeep(table: TableSchema, key: Closure, position: int) -> Closure:
+    def run(frame: Frame) -> None:
+        found = key(frame)
+        if frame[0].read(encoded := table.prefix + encode(found)) is None:
+            raise Aborted(NO_ROW, position, encoded)
+        table.put(frame[0], found, None)
 
     return run
 

@@ -1,13 +1,15 @@
 """Translate an author's Python file into an encoded program. Nodes never run this, so it may change in any release."""
 
 import ast
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import islice, pairwise
 from typing import NamedTuple
 
+from p2pledger.contracts import advice
 from p2pledger.contracts.checker import check
-from p2pledger.contracts.limits import DEPTH_MAX, INT_MAX, INT_MIN, NODES_MAX, PROGRAM_BYTES_MAX
-from p2pledger.contracts.tree import FlatTree, InvalidProgram, Node
+from p2pledger.contracts.limits import DEPTH_MAX, INT_MAX, INT_MIN, LANGUAGE, NODES_MAX, PROGRAM_BYTES_MAX
+from p2pledger.contracts.program import Program
+from p2pledger.contracts.tree import FlatTree, InvalidProgram, Node, TooExpensive
 from p2pledger.contracts.values import EMPTY, Type
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
@@ -30,24 +32,7 @@ _OPERATORS: dict[type[ast.AST], str] = {
     ast.NotEq: "!=",
     ast.In: "in",
 }
-_ADVICE: dict[type[ast.AST], str] = {
-    ast.While: "there is no `while`, so that every call ends; loop over a tuple with `for`",
-    ast.Div: "there are no floats; use `//`, and count in a smaller unit",
-    ast.Pow: "there is no `**`; write the number out",
-    ast.Pass: "there is no `pass`; write `return` or a docstring",
-    ast.Break: "there is no `break`; move the loop into a helper and `return` from it",
-    ast.Continue: "there is no `continue`; put the rest of the loop under an `if`",
-    ast.Starred: "there is no unpacking; join tuples with `+`",
-    ast.GeneratorExp: "there are no comprehensions; use a `for` loop",
-    ast.ListComp: "there are no comprehensions; use a `for` loop",
-    ast.List: "there are no lists; use a tuple",
-    ast.Dict: "there are no dictionaries; use a row or a Table",
-    ast.JoinedStr: "strings cannot be built, because nothing personal may reach the chain",
-    ast.Raise: 'refuse with `require(condition, "reason")`',
-    ast.Assert: 'refuse with `require(condition, "reason")`',
-    ast.Import: "only p2pledger.contracts and NamedTuple can be imported; the time is `call.time_ms`",
-    ast.ImportFrom: "only p2pledger.contracts and NamedTuple can be imported; the time is `call.time_ms`",
-}
+_TABLES = ("Table", "OrderedTable", "ForeignTable")
 
 
 class _Part(NamedTuple):
@@ -61,29 +46,40 @@ class _Part(NamedTuple):
 
 class _Unsupported(Exception):
     def __init__(self, node: ast.AST, reason: str = "", what: ast.AST | None = None) -> None:
-        kind = type(what or node)
-        self.node, self.reason = (
-            node,
-            reason or _ADVICE.get(kind, f"the contract language does not support this ({kind.__name__})"),
-        )
+        self.node, self.reason = node, reason or advice.for_syntax(what or node)
 
 
-def translate(text: str, file: str = "contract") -> bytes:
-    """Return the encoded program, checked as nodes will check it. Raise InvalidInput, which shows the faulty line."""
+def translate(text: str, file: str = "contract", newest: int = LANGUAGE) -> bytes:
+    """Return the encoded program, checked as nodes will check it. Raise InvalidInput, which shows the faulty line.
+
+    The program gets the oldest language version that accepts it, so that as many chains and clients as possible do.
+    Pass `newest` for a chain that lacks the later versions.
+    """
     parts = _parse(text, file)
     if len(parts) > NODES_MAX:
         raise _error(text, file, parts[-1].node, f"the program exceeds the limit of {NODES_MAX:,} syntax nodes here")
-    data = encode(FlatTree(1, tuple(Node(part.kind, part.value, len(part.children)) for part in parts)))
-    if len(data) > PROGRAM_BYTES_MAX:
-        raise InvalidInput(f"{file}: the program takes {len(data):,} bytes, and the limit is {PROGRAM_BYTES_MAX:,}")
+    nodes = [Node(part.kind, part.value, len(part.children)) for part in parts]
     try:
-        program = check(data)
-    except InvalidProgram as error:
-        raise _error(text, file, parts[error.position].node, str(error)) from None
+        data, program = _checked(nodes, file)
+    except InvalidProgram as older:
+        try:
+            data, program = _checked([Node("module", LANGUAGE, nodes[0].children), *nodes[1:]], file)
+        except InvalidProgram as error:
+            raise _error(text, file, parts[error.position].node, str(error)) from None
+        if newest < LANGUAGE:
+            cost = f"{older}; to be priced lower, " if isinstance(older, TooExpensive) else ""
+            raise _error(text, file, parts[older.position].node, cost + advice.NEEDS_VERSION_TWO) from None
     for part in parts:
         if part.annotation and not _describes(part.annotation, kind := program.constants[str(part.value)].type):
             raise _error(text, file, part.annotation, f"{part.value} has the type {kind}")
     return data
+
+
+def _checked(nodes: Sequence[Node], file: str) -> tuple[bytes, Program]:
+    data = encode(FlatTree(1, tuple(nodes)))
+    if len(data) > PROGRAM_BYTES_MAX:
+        raise InvalidInput(f"{file}: the program takes {len(data):,} bytes, and the limit is {PROGRAM_BYTES_MAX:,}")
+    return data, check(data)
 
 
 def _describes(annotation: ast.expr, kind: Type) -> bool:
@@ -102,13 +98,19 @@ def error_at(text: str, file: str, position: int, reason: str) -> InvalidInput:
     return _error(text, file, _parse(text, file)[position].node, reason)
 
 
+def lines_of(text: str) -> list[int]:
+    """Return the line of each node of the program that `text` translates to, by the node's position."""
+    return [getattr(part.node, "lineno", 1) for part in _parse(text, "contract")]
+
+
 def _parse(text: str, file: str) -> list[_Part]:
     """Return the nodes in the order of the flat tree, stopping at the first one beyond the limit."""
     if len(text) > SOURCE_LENGTH_MAX:
         raise InvalidInput(f"{file} is longer than the limit of {SOURCE_LENGTH_MAX:,} characters")
     try:
         module = ast.parse(text, file)
-        root = _Part(module, "module", None, [part for top in module.body for part in _definition(top)])
+        rows = {top.name for top in module.body if isinstance(top, ast.ClassDef)}
+        root = _Part(module, "module", None, [part for top in module.body for part in _definition(top, rows)])
         return list(islice(_flatten(root), NODES_MAX + 1))
     except SyntaxError as error:
         raise InvalidInput(f"{file}:{error.lineno or 1}:{error.offset or 1}: {error.msg}") from error
@@ -134,20 +136,23 @@ def _flatten(part: _Part) -> Iterator[_Part]:
         yield from _flatten(child)
 
 
-def _definition(node: ast.stmt) -> list[_Part]:
+def _definition(node: ast.stmt, rows: Container[str]) -> list[_Part]:
+    """Translate a statement at the top level. `rows` has the names of the file's classes, which hide built-in names."""
     match node:
         case ast.ImportFrom("typing" | "p2pledger.contracts", names, 0) if not any(one.asname for one in names):
             return []
         case ast.Expr(ast.Constant(str(text))):
             return [_Part(node, "doc", text)]
-        case ast.Assign([ast.Name(name)], ast.Call(ast.Subscript(ast.Name("Table"), ast.Tuple([key, value])), [], [])):
-            return [_Part(node, "table", name, [_type(key), _type(value)])]
+        case ast.Assign([ast.Name(name)], ast.Call(ast.Subscript(ast.Name(kind)) | ast.Name(kind)) as call) if (
+            kind in (*_TABLES, "Index") and kind not in rows
+        ):
+            return [(_index(call) if kind == "Index" else _table(kind, call))._replace(node=node, value=name)]
         case ast.Assign([ast.Name(name)], value):
             return [_Part(node, "constant", name, [_value(value)])]
         case ast.AnnAssign(ast.Name() as target, annotation, ast.expr() as value):
-            (part,) = _definition(ast.copy_location(ast.Assign([target], value), node))
+            (part,) = _definition(ast.copy_location(ast.Assign([target], value), node), rows)
             return [part._replace(annotation=annotation) if part.kind == "constant" else part]
-        case ast.AnnAssign():
+        case ast.AnnAssign(ast.Name()):
             raise _Unsupported(node, "a constant needs a value")
         case ast.ClassDef(name, [ast.Name("NamedTuple")], [], body, []):
             return [_Part(node, "row", name, [*map(_field, body)])]
@@ -171,16 +176,55 @@ def _definition(node: ast.stmt) -> list[_Part]:
             raise _Unsupported(
                 node, "a function needs a return type, and typed parameters without defaults, `*` or `/`"
             )
-    raise _Unsupported(node)
+    raise _Unsupported(node, advice.for_top_level(node))
+
+
+def _table(kind: str, call: ast.Call) -> _Part:
+    match kind, call:
+        case "ForeignTable", ast.Call(
+            ast.Subscript(_, ast.Tuple([key, value])), [ast.Constant(str(contract)) as owner, table], []
+        ):
+            names = [_Part(owner, "contract", contract), _quoted_name(table)]
+            return _Part(call, "foreign", None, [_type(key), _type(value), *names])
+        case "Table" | "OrderedTable", ast.Call(ast.Subscript(_, ast.Tuple([key, value])), [], named):
+            return _Part(call, "table", None, [_type(key), _type(value), *_options(kind, call, named)])
+    raise _Unsupported(call, advice.DEFINITIONS[kind])
+
+
+def _options(kind: str, call: ast.Call, named: Sequence[ast.keyword]) -> list[_Part]:
+    group, public = list[_Part](), list[_Part]()
+    for option in named:
+        match option.arg, option.value:
+            case "public", ast.Constant(bool(is_public)):
+                public = [_Part(option, "public")] if is_public else []
+            case "per", fields if kind == "OrderedTable":
+                group = [*map(_quoted_name, fields.elts if isinstance(fields, ast.Tuple) else [fields])]
+            case _:
+                raise _Unsupported(option, advice.DEFINITIONS[kind])
+    return [_Part(call, "ordered", None, group), *public] if kind == "OrderedTable" else public
+
+
+def _index(call: ast.Call) -> _Part:
+    match call:
+        case ast.Call(ast.Name(), [ast.Name(name) as table, *fields], []):
+            return _Part(call, "index", None, [_Part(table, "name", name), *map(_quoted_name, fields)])
+    raise _Unsupported(call, advice.DEFINITIONS["Index"])
+
+
+def _quoted_name(node: ast.expr) -> _Part:
+    match node:
+        case ast.Constant(str(name)):
+            return _Part(node, "name", name)
+    raise _Unsupported(node, 'write this name in quotes, as in "insurer"')
 
 
 def _field(node: ast.stmt) -> _Part:
     match node:
         case ast.Expr(ast.Constant(str(text))):
             return _Part(node, "doc", text)
-        case ast.AnnAssign(ast.Name(name), kind, None):
-            return _Part(node, "typed", name, [_type(kind)])
-    raise _Unsupported(node, "a row has fields with types, and nothing else")
+        case ast.AnnAssign(ast.Name(name), kind, default):
+            return _Part(node, "typed", name, [_type(kind), *([] if default is None else [_value(default)])])
+    raise _Unsupported(node, "a row has only fields, such as `units: int`; write a method as a helper function")
 
 
 def _type(node: ast.AST) -> _Part:
@@ -193,7 +237,7 @@ def _type(node: ast.AST) -> _Part:
             return _Part(node, "many", None, [_type(item)])
         case ast.Subscript(ast.Name("tuple"), ast.Tuple(parts)):
             return _Part(node, "key", None, [*map(_type, parts)])
-    raise _Unsupported(node, "expected a type: int, bool, str, Id, Hash, tuple[one of these, ...], or a row")
+    raise _Unsupported(node, "expected a type: int, bool, str, Id, Hash, Code, a row, or tuple[one of these, ...]")
 
 
 def _block(body: Sequence[ast.stmt]) -> _Part:
@@ -218,8 +262,6 @@ def _statement(node: ast.stmt) -> _Part:
             return _Part(node, "assign", name, [_value(value), _type(kind)])
         case ast.Assign([ast.Subscript(ast.Name(table), key)], value):
             return _Part(node, "store", table, [_value(key), _value(value)])
-        case ast.Assign([ast.Attribute()]):
-            raise _Unsupported(node, "rows are immutable; make a new one with `_replace`")
         case ast.AugAssign(target, operator, value):
             return _statement(
                 ast.copy_location(
@@ -248,8 +290,6 @@ def _value(node: ast.expr) -> _Part:
             return _Part(node, "int", number)
         case ast.Constant(str(word)):
             return _Part(node, "str", word)
-        case ast.Constant(float()):
-            raise _Unsupported(node, "there are no floats; count in a smaller unit")
         case ast.Name(name):
             return _Part(node, "name", name)
         case ast.Attribute(row, name):
@@ -273,6 +313,8 @@ def _value(node: ast.expr) -> _Part:
             return _Part(node, "tuple", None, [*map(_value, items)])
         case ast.Subscript(ast.Name(table), key):
             return _Part(node, "load", table, [_value(key)])
+        case ast.Subscript(items, index):
+            return _Part(node, "item", None, [_value(items), _value(index)])
         case ast.Call():
             return _call(node)
     raise _Unsupported(node)
@@ -290,11 +332,13 @@ def _call(node: ast.Call) -> _Part:
             raise _Unsupported(node, f'write a fixed value as `{kind}(bytes.fromhex("..."))`')
         case ast.Call(ast.Attribute(ast.Name(table), "get"), [key, default], []):
             return _Part(node, "load", table, [_value(key), _value(default)])
+        case ast.Call(ast.Attribute(ast.Name(table), "first"), [_, *_] as arguments, []):
+            return _Part(node, "first", table, [*map(_value, arguments)])
         case ast.Call(ast.Attribute(row, "_replace"), [], named):
             return _Part(node, "replace", None, [_value(row), *map(_named, named)])
         case ast.Call(ast.Name(name), arguments, named):
             return _Part(node, "call", name, [*map(_value, arguments), *map(_named, named)])
-    raise _Unsupported(node, "the only methods are `table.get(key, default)` and `row._replace(field=value)`")
+    raise _Unsupported(node)
 
 
 def _named(node: ast.keyword) -> _Part:

@@ -12,6 +12,7 @@ from p2pledger.primitives.errors import InvalidInput
 _IMPORTS = """from typing import NamedTuple
 
 from p2pledger.contracts import Access, Call, Hash, Id, Table, action, admits, emit, holds, require"""
+_LATER_IMPORTS = "\nfrom p2pledger.contracts import Code, ForeignTable, Index, OrderedTable, sha256"
 _TEXT_WIDTH = 100
 _TEXT_PIECE = re.compile(rf".{{0,{_TEXT_WIDTH}}}\n|.{{1,{_TEXT_WIDTH}}}(?: |\Z)|.{{{_TEXT_WIDTH}}}")
 _LONG_DOCSTRING = re.compile(r"^( *)_doc = (.*)$", re.MULTILINE)
@@ -20,10 +21,10 @@ _LONG_DOCSTRING = re.compile(r"^( *)_doc = (.*)$", re.MULTILINE)
 
 def to_source(data: bytes) -> str:
     """Return a program's source. Raise InvalidInput unless that source translates to the same bytes again."""
-    check(data)
+    imports = _IMPORTS if check(data).language == 1 else _IMPORTS + _LATER_IMPORTS
     definitions = decode_tree(data).children
     texts = [ast.unparse(ast.parse("\n".join(_lines(definition)))) for definition in definitions]
-    texts.insert(1 if definitions and definitions[0].kind == "doc" else 0, _IMPORTS)
+    texts.insert(1 if definitions and definitions[0].kind == "doc" else 0, imports)
     source = _LONG_DOCSTRING.sub(_quote_each_line, "\n\n".join(texts)) + "\n"
     if translate(source) != data:
         raise InvalidInput("no source file gives this program, so it cannot be shown faithfully. Do not vote for it")
@@ -48,11 +49,23 @@ def _lines(tree: Tree) -> list[str]:
         case "action" | "admits" | "holds" | "helper":
             head = f"def {name}({_joined(parts[:-2])}) -> {_inline(parts[-2])}:"
             return [*([] if tree.kind == "helper" else [f"@{tree.kind}"]), head, *_lines(parts[-1])]
+        case "table":
+            return [_table(tree)]
+        case "index":
+            return [f"{name} = Index({parts[0].value}, {', '.join(repr(field.value) for field in parts[1:])})"]
         case "if":
             return [f"if {_inline(parts[0])}:", *_lines(parts[1]), *(["else:", *_lines(parts[2])] if parts[2:] else [])]
         case "for":
             return [f"for {name} in {_inline(parts[0])}:", *_lines(parts[1])]
     return [_inline(tree)]
+
+
+def _table(tree: Tree) -> str:
+    options = {option.kind: tuple(field.value for field in option.children) for option in tree.children[2:]}
+    written = [f"per={options['ordered']!r}"] if options.get("ordered") else []
+    written += ["public=True"] if "public" in options else []
+    kind = "OrderedTable" if "ordered" in options else "Table"
+    return f"{tree.value} = {kind}[{_joined(tree.children[:2])}]({', '.join(written)})"
 
 
 def _joined(parts: Sequence[Tree]) -> str:
@@ -70,7 +83,10 @@ _FORMS = {
     "field": "{0}.{v}",
     "constant": "{v} = {0}",
     "assign": "{v} = {0}",
-    "table": "{v} = Table[{all}]()",
+    "foreign": "{v} = ForeignTable[{0}, {1}]({2}, {3!r})",
+    "contract": "{v!r}",
+    "item": "{0}[{1}]",
+    "first": "{v}.first({all})",
     "typed": "{v}: {0}",
     "many": "tuple[{0}, ...]",
     "key": "tuple[{all}]",
@@ -96,6 +112,8 @@ def _inline(tree: Tree) -> str:
             return str(tree.value == 1)
         case "assign" if len(parts) == 2:
             return f"{tree.value}: {texts[1]} = {texts[0]}"
+        case "typed" if len(parts) == 2:
+            return f"{tree.value}: {texts[0]} = {texts[1]}"
         case "tuple":
             return "(" + "".join(f"{one}, " for one in texts) + ")"
         case "load":

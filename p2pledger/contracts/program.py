@@ -6,11 +6,14 @@ from typing import Any, NamedTuple
 
 from msgspec import MsgspecError
 
-from p2pledger.contracts.interpreter import FAULTS, Closure, Run
-from p2pledger.contracts.limits import ARGUMENTS_BYTES_MAX
+from p2pledger.contracts.interpreter import FAULTS_BY_LANGUAGE, Closure, Run
+from p2pledger.contracts.limits import ARGUMENTS_BYTES_MAX, ITEMS_MAX
+from p2pledger.contracts.tables import ForeignSchema, IndexSchema, TableSchema
 from p2pledger.contracts.values import ACCESS, CALL, Type, has_only_words
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
+
+__all__ = ["Compiled", "Function", "Program", "TableSchema"]
 
 
 class Compiled(NamedTuple):
@@ -20,15 +23,8 @@ class Compiled(NamedTuple):
     run: Closure
     steps: int
     """Its cost in the worst case."""
-
-
-class TableSchema(NamedTuple):
-    """A table's types, and how its rows are stored."""
-
-    key: Type
-    value: Type
-    prefix: bytes
-    decode: Callable[[bytes], Any]
+    items_max: int = ITEMS_MAX
+    """The most items that it can have, if it is a tuple."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,12 +77,33 @@ class Program:
 
     names: frozenset[str]
     """Every top-level name. A variable may not shadow one."""
+    language: int = 1
     rows: dict[str, Type] = field(default_factory=lambda: {"Call": CALL, "Access": ACCESS})
     tables: dict[str, TableSchema] = field(default_factory=dict)
+    """The program's own tables."""
+    indexes: dict[str, IndexSchema] = field(default_factory=dict)
+    foreign: dict[str, ForeignSchema] = field(default_factory=dict)
+    """The tables of other contracts that it reads."""
     constants: dict[str, Compiled] = field(default_factory=dict)
     functions: dict[str, Function] = field(default_factory=dict)
     actions: dict[str, Function] = field(default_factory=dict)
     hooks: dict[str, Function] = field(default_factory=dict)
     """The policy hooks, under "admits" and "holds"."""
-    reasons: list[str] = field(default_factory=lambda: list(FAULTS))
+    reasons: list[str] = field(default_factory=list)
+    """The language's faults, and then the reasons of the `require` statements."""
     words: set[str] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        self.reasons[:0] = FAULTS_BY_LANGUAGE[self.language]
+
+    def is_fault(self, reason: int) -> bool:
+        """Tell whether the number of a reason stands for a fault, rather than for a `require` of the author's."""
+        return reason < len(FAULTS_BY_LANGUAGE[self.language])
+
+    def has_built_in(self, name: str) -> bool:
+        """Tell whether a name that version 2 added has its built-in meaning. A definition hides it, as in Python."""
+        return self.language > 1 and name not in self.names
+
+    def readable_table(self, name: str) -> TableSchema | None:
+        """Return one of the program's own tables or of other contracts' tables, or None."""
+        return self.foreign[name].schema if name in self.foreign else self.tables.get(name)

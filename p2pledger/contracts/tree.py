@@ -10,7 +10,15 @@ from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
-from p2pledger.contracts.limits import DEPTH_MAX, DOCSTRING_MAX, INT_MAX, INT_MIN, NODES_MAX, PROGRAM_BYTES_MAX
+from p2pledger.contracts.limits import (
+    DEPTH_MAX,
+    DOCSTRING_MAX,
+    INT_MAX,
+    INT_MIN,
+    LANGUAGE,
+    NODES_MAX,
+    PROGRAM_BYTES_MAX,
+)
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 
@@ -23,7 +31,7 @@ _RESERVED = frozenset(  # Written out, because the `keyword` module depends on t
 )
 _VALUE_TYPES: dict[str, type] = {"int": int, "bool": int} | dict.fromkeys(
     """doc constant row table typed type action admits holds helper assign store delete for require call str Id Hash
-    name field load named""".split(),  # noqa: SIM905
+    name field load named index foreign contract first""".split(),  # noqa: SIM905
     str,
 )
 """The type of the value that each kind of node carries. The other kinds carry None."""
@@ -38,7 +46,11 @@ class Node(Record, frozen=True):
 
 
 class FlatTree(Record, frozen=True):
-    """An encoded program. It names its language version, so that it keeps its meaning when a later one is added."""
+    """An encoded program. It names its language version, so that it keeps its meaning when a later one is added.
+
+    From version 2 on, the version is the value of the first node, and `language` stays 1. Every release must count a
+    proposal's nodes alike, because they decide its steps, even under a protocol version that then refuses it.
+    """
 
     language: Literal[1]
     nodes: Annotated[tuple[Node, ...], Meta(min_length=1, max_length=NODES_MAX)]
@@ -50,6 +62,10 @@ class InvalidProgram(InvalidInput):
     def __init__(self, position: int, reason: str) -> None:
         super().__init__(reason)
         self.position = position
+
+
+class TooExpensive(InvalidProgram):
+    """A function can take more steps than its limit."""
 
 
 class Tree(NamedTuple):
@@ -113,6 +129,11 @@ def count_nodes(data: bytes) -> int:
         return 0
 
 
+def language_of(root: Tree) -> int:
+    """Return a program's language version."""
+    return root.value if isinstance(root.value, int) else 1
+
+
 def encode_tree(root: Tree) -> bytes:
     """Encode a program, without checking it."""
     return encode(FlatTree(1, tuple(Node(one.kind, one.value, len(one.children)) for one in root.walk())))
@@ -122,7 +143,10 @@ def decode_tree(data: bytes) -> Tree:
     """Decode a program, or raise InvalidInput. This does not recurse, so the stack's depth cannot affect the result."""
     nodes = decode(FlatTree, data, PROGRAM_BYTES_MAX).nodes
     for position, node in enumerate(nodes):
-        if not isinstance(node.value, _VALUE_TYPES.get(node.kind, type(None))):
+        if position == 0 and node.kind == "module" and isinstance(node.value, int):
+            if not 2 <= node.value <= LANGUAGE:
+                raise InvalidProgram(0, f"this release does not know version {node.value} of the language; upgrade it")
+        elif not isinstance(node.value, _VALUE_TYPES.get(node.kind, type(None))):
             raise InvalidProgram(position, "this node's value does not fit its kind")
     root = Tree(nodes[0].kind, nodes[0].value, [], 0, 0)
     parents = [(root, nodes[0].children)]

@@ -157,7 +157,7 @@ def compare(choices: bytes) -> tuple[bytes, list[Any]]:
     """Assert that the interpreter and CPython agree, also on the printed source. Raise InvalidInput beyond a limit."""
     source = generate(choices)
     try:
-        data = translate(source)
+        data = translate(source, newest=1)
         printed = to_source(data)
     except InvalidInput as error:
         assert "limit" in str(error), error

@@ -12,7 +12,7 @@ from p2pledger.contracts.parser import translate
 from p2pledger.contracts.printer import to_source
 from p2pledger.contracts.program import Function, Program
 from p2pledger.contracts.tree import FlatTree, Node, Tree, decode_tree
-from p2pledger.contracts.values import NONE, Type, decoder_of
+from p2pledger.contracts.values import CODE_MAX, NONE, Type, decoder_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from tests.fuzz import contract_programs
@@ -32,10 +32,12 @@ def few(access: Access, most: int) -> None:
     require("nurse" in access.roles and len(seen[access.reader].patients) <= most, "too many")
 """
 SEEDS = (0, 3, 4)
+EXAMPLES = Path(__file__).parents[2] / "examples" / "contracts"
 SOURCES = [
     POLICY,
-    (Path(__file__).parents[2] / "examples/contracts/authorisations.py").read_text(),
+    (EXAMPLES / "authorisations.py").read_text(),
     *(contract_programs.generate(contract_programs.seed(number)) for number in SEEDS),
+    *((EXAMPLES / f"{name}.py").read_text() for name in ("claims", "credentialing", "organs")),
 ]
 
 
@@ -49,7 +51,8 @@ def sample(kind: Type, number: int) -> Any:
     if kind.parts:
         parts = kind.parts * min(number, ITEMS_MAX) if kind.is_tuple else kind.parts
         return tuple(sample(part, number) for part in parts)
-    return {"int": number, "bool": number > 0, "str": "hospital", "Id": bytes(16), "Hash": bytes(32)}[kind.name]
+    fixed = {"str": "hospital", "Code": "1" * CODE_MAX, "Id": bytes(16), "Hash": bytes(32)}
+    return {"int": number, "bool": number > 0, **fixed}[kind.name]
 
 
 def exercise(data: bytes) -> None:
@@ -57,7 +60,7 @@ def exercise(data: bytes) -> None:
     program, rows = check(data), dict[bytes, bytes | None]()
     for number in (1, 0, INT_MAX):
         for function in program.functions.values():
-            run = Run(rows, b"")
+            run = Run(rows, b"", lambda _: {}.get)
             with suppress(Aborted):
                 result = function(run, *(sample(kind, number) for kind in function.parameters.values()))
                 if function.returns != NONE:
@@ -72,6 +75,9 @@ def _assert_effects(program: Program, function: Function, run: Run) -> None:
     assert function.emits or not run.events
     for key, value in run.writes.items():
         name, _, index = key.partition(b"\0")
+        if not name.decode("latin-1").isidentifier():  # An index's entry, or a node of an ordered table's tree.
+            assert program.language > 1
+            continue
         _assert_type(index, program.tables[name.decode()].key)
         if value is not None:
             _assert_type(value, program.tables[name.decode()].value)

@@ -1,28 +1,41 @@
 """Check a program's top level: constants, rows, tables and functions. Each can use only those above it."""
 
-from p2pledger.contracts import interpreter, limits
+from p2pledger.contracts import advice, interpreter, limits
+from p2pledger.contracts.checker import prices
 from p2pledger.contracts.checker.expressions import check_value
-from p2pledger.contracts.checker.scope import Scope, resolve_scalar, resolve_type
+from p2pledger.contracts.checker.scope import Scope, resolve_type
 from p2pledger.contracts.checker.statements import always_returns, check_block
-from p2pledger.contracts.program import Compiled, Function, Program, TableSchema
-from p2pledger.contracts.tree import InvalidProgram, Tree, decode_tree
+from p2pledger.contracts.checker.tables import check_foreign, check_index, check_table
+from p2pledger.contracts.program import Compiled, Function, Program
+from p2pledger.contracts.tree import TooExpensive, Tree, decode_tree, language_of
 from p2pledger.contracts.values import ACCESS, CALL, NONE, Type, decoder_of, row_of, sequence_of
 
 
-def check(data: bytes) -> Program:
-    """Check an encoded program and make it ready to run. Raise InvalidInput if it breaks any rule of the language."""
+def check(data: bytes, newest: int = limits.LANGUAGE) -> Program:
+    """Check an encoded program and make it ready to run. Raise InvalidInput if it breaks any rule of the language.
+
+    `newest` is the newest language version to accept.
+    """
     root = decode_tree(data)
+    if language_of(root) > newest:
+        raise root.error(advice.NEEDS_VERSION_TWO)
     root.expect("module")
     definitions = _by_name(root.code())
-    program = Program(frozenset(definitions))
+    program = Program(frozenset(definitions), language_of(root))
     for name, tree in definitions.items():
         match tree.kind:
             case "constant":
-                program.constants[name] = _constant(tree, program)
+                program.constants[name] = _constant(tree, tree.expect("constant", 1)[0], program)
             case "row":
                 program.rows[name] = _row(tree, program)
             case "table":
-                program.tables[name] = _table(tree, program)
+                program.tables[name] = check_table(tree, program)
+            case "index" if program.language > 1:
+                index = program.indexes[name] = check_index(tree, program)
+                table = program.tables[index.table]
+                program.tables[index.table] = table._replace(indexes=(*table.indexes, index))
+            case "foreign" if program.language > 1:
+                program.foreign[name] = check_foreign(tree, program)
             case _:
                 function = program.functions[name] = _function(tree, program)
                 if function.role != "helper":
@@ -42,32 +55,30 @@ def _typed_names(trees: list[Tree], program: Program) -> dict[str, Type]:
     return {name: resolve_type(tree.expect("typed", 1)[0], program) for name, tree in _by_name(trees).items()}
 
 
-def _constant(tree: Tree, program: Program) -> Compiled:
-    value = check_value(tree.expect("constant", 1)[0], Scope(program, "constant"))
+def _constant(tree: Tree, operand: Tree, program: Program, expected: Type | None = None) -> Compiled:
+    compiled = check_value(operand, Scope(program, "constant"), expected)
     try:
-        return Compiled(value.type, interpreter.constant(value.run([])), 1)
+        value = compiled.run([])
     except interpreter.Aborted as aborted:
         raise tree.error(program.reasons[aborted.reason]) from None
+    return Compiled(compiled.type, interpreter.constant(value), 1, len(value) if compiled.type.is_tuple else 0)
 
 
 def _row(tree: Tree, program: Program) -> Type:
     declared = tree.code()
     if not 0 < len(declared) <= limits.FIELDS_MAX:
         raise tree.error(f"a row has 1 to {limits.FIELDS_MAX} fields")
-    fields = _typed_names(declared, program)
+    children_max = 1 if program.language == 1 else 2  # The second child is the default.
+    fields = _typed_names([field._replace(children=field.children[:1]) for field in declared], program)
+    defaults = []
     for field, kind in zip(declared, fields.values(), strict=True):
         if kind.fields:
-            raise field.error("a row cannot contain a row")
-    return row_of(tree.name(), **fields)
-
-
-def _table(tree: Tree, program: Program) -> TableSchema:
-    key, value = tree.expect("table", 2)
-    if key.kind == "key" and not 2 <= len(key.children) <= limits.KEY_PARTS_MAX:
-        raise key.error(f"a compound key has 2 to {limits.KEY_PARTS_MAX} parts")
-    key_type = sequence_of(*map(resolve_scalar, key.children)) if key.kind == "key" else resolve_scalar(key)
-    value_type = resolve_type(value, program)
-    return TableSchema(key_type, value_type, tree.name().encode() + b"\0", decoder_of(value_type))
+            raise field.error("a row cannot contain a row; repeat its fields here, or keep it in a table of its own")
+        if len(field.children) > 1:
+            defaults.append(_constant(field, field.expect("typed", children_max)[1], program, kind).run([]))
+        elif defaults:
+            raise field.error("a field without a default cannot follow one with a default")
+    return row_of(tree.name(), **fields)._replace(defaults=tuple(defaults))
 
 
 def _function(tree: Tree, program: Program) -> Function:
@@ -87,7 +98,7 @@ def _function(tree: Tree, program: Program) -> Function:
     inputs = sequence_of(*list(parameters.values())[1:])
     steps = limits.CALL_STEPS + len(scope.variables) + body.steps
     if tree.kind != "helper":
-        steps += _decoding_steps(inputs)
+        steps += prices.argument_steps(inputs)
     if steps > limits.STEPS_MAX[tree.kind]:
         raise _too_expensive(tree, steps, scope)
     return Function(
@@ -106,17 +117,12 @@ def _function(tree: Tree, program: Program) -> Function:
     )
 
 
-def _decoding_steps(inputs: Type) -> int:
-    values = sum(1 + len(part.fields) for part in inputs.parts)
-    return 4 * values + inputs.size // limits.READ_BYTES_PER_STEP
-
-
-def _too_expensive(tree: Tree, steps: int, scope: Scope) -> InvalidProgram:
+def _too_expensive(tree: Tree, steps: int, scope: Scope) -> TooExpensive:
     reason = f"{tree.value} can take {steps:,} steps, and the limit is {limits.STEPS_MAX[tree.kind]:,}"
     if not scope.loops:
-        return tree.error(reason)
-    each, position = max(scope.loops)
-    return InvalidProgram(position, f"{reason}; this loop counts as {limits.ITEMS_MAX} rounds of {each:,} steps")
+        return TooExpensive(tree.position, reason)
+    rounds, each, position = max(scope.loops, key=lambda loop: (loop[0] * loop[1], loop[2]))
+    return TooExpensive(position, f"{reason}; this loop counts as {rounds} rounds of {each:,} steps")
 
 
 def _add_entry_point(tree: Tree, function: Function, program: Program) -> None:

@@ -4,17 +4,35 @@ import operator
 import re
 from collections.abc import Sequence
 
-from p2pledger.contracts import interpreter
-from p2pledger.contracts.checker.scope import Scope
+from p2pledger.contracts import advice, hashing, interpreter, limits
+from p2pledger.contracts.checker import prices
+from p2pledger.contracts.checker.scope import Scope, require_item
 from p2pledger.contracts.limits import ITEMS_MAX, READ_BYTES_PER_STEP, READ_STEPS, WORD_MAX
-from p2pledger.contracts.program import Compiled, TableSchema
+from p2pledger.contracts.program import Compiled
+from p2pledger.contracts.tables import TableSchema
 from p2pledger.contracts.tree import Tree
-from p2pledger.contracts.values import BOOL, BYTE_LENGTHS, EMPTY, INT, NONE, SCALARS, Type, tuple_of
+from p2pledger.contracts.values import (
+    BOOL,
+    BYTE_LENGTHS,
+    CODE,
+    CODE_PATTERN,
+    CODE_RULE,
+    EMPTY,
+    HASH,
+    INT,
+    NONE,
+    SCALARS,
+    STR,
+    Type,
+    tuple_of,
+)
 
 _ARITHMETIC = {"+": operator.add, "-": operator.sub, "*": operator.mul, "//": operator.floordiv, "%": operator.mod}
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _COMPARISONS = {"==": operator.eq, "!=": operator.ne, **_ORDER}
 _HEX = re.compile(r"[0-9a-f]*")
+_CODE = re.compile(CODE_PATTERN)
+_INDEX_ADVICE = "only clients can read an index; for the first entries in some order, keep them in an OrderedTable"
 
 
 def check_value(tree: Tree, scope: Scope, expected: Type | None = None) -> Compiled:
@@ -24,8 +42,13 @@ def check_value(tree: Tree, scope: Scope, expected: Type | None = None) -> Compi
     if value.type == NONE:
         raise tree.error("this has no value")
     if expected is not None and not expected.accepts(value.type):
-        raise tree.error(f"expected {expected}, but this is {value.type}")
+        raise tree.error(_mismatch(expected, value.type))
     return value
+
+
+def _mismatch(expected: Type, found: Type) -> str:
+    hint = '; write a fixed code as `Code("J1100")`' if {expected.name, found.name} == {CODE.name, STR.name} else ""
+    return f"expected {expected}, but this is {found}{hint}"
 
 
 def _expression(tree: Tree, scope: Scope) -> Compiled:
@@ -54,8 +77,14 @@ def _expression(tree: Tree, scope: Scope) -> Compiled:
             return _tuple(tree, scope)
         case "in", [item, container]:
             return _membership(item, container, scope)
+        case "load", [index] if scope.program.language > 1 and _is_value(str(tree.value), scope):
+            return _item_at(tree, _name(tree, scope), index, scope)
         case "load", [_] | [_, _]:
             return _load(tree, scope)
+        case "item", [operand, index] if scope.program.language > 1:
+            return _item_at(tree, check_value(operand, scope), index, scope)
+        case "first", [count, *group]:
+            return _first(tree, count, group, scope)
         case "replace", [operand, *changes]:
             return _with_fields(tree, check_value(operand, scope), changes, scope)
         case "call", _:
@@ -89,11 +118,26 @@ def _name(tree: Tree, scope: Scope) -> Compiled:
         return Compiled(kind, interpreter.variable(slot), 1)
     if name in scope.program.constants:
         return scope.program.constants[name]
-    if name in scope.program.tables:
-        raise tree.error(f"a table can only be read by key, as in `{name}[key]`")
+    if scope.program.readable_table(name) is not None:
+        raise tree.error(f"a table can only be read by key, as in `{name}[key]`, or with an OrderedTable's `first`")
+    if name in scope.program.indexes:
+        raise tree.error(_INDEX_ADVICE)
     if name in scope.variables:
         raise tree.error(f"{name} is not assigned on every path to this line")
     raise tree.error(f"{name} is not a variable or a constant defined above")
+
+
+def _is_value(name: str, scope: Scope) -> bool:
+    return name in scope.variables or name in scope.program.constants
+
+
+def _item_at(tree: Tree, items: Compiled, index: Tree, scope: Scope) -> Compiled:
+    if not items.type.is_tuple or items.type == EMPTY:
+        hint = f"; read a field by its name, as in `.{items.type.fields[0]}`" if items.type.fields else ""
+        raise tree.error(f"only tables and tuples can be indexed, but this is {items.type}{hint}")
+    at = check_value(index, scope, INT)
+    run = interpreter.item_at(items.run, at.run, tree.position)
+    return Compiled(items.type.parts[0], run, 3 + items.steps + at.steps)
 
 
 def _field_index(tree: Tree, row: Type) -> int:
@@ -109,24 +153,26 @@ def _same_type(first: Tree, second: Tree, scope: Scope) -> tuple[Compiled, Compi
         return left, right
     if right.type.accepts(left.type):
         return left._replace(type=right.type), right
-    raise second.error(f"expected {left.type}, but this is {right.type}")
+    raise second.error(_mismatch(left.type, right.type))
 
 
 def _operator(tree: Tree, left: Compiled, right: Compiled) -> Compiled:
     kind, steps = left.type, left.steps + right.steps
     if tree.kind == "+" and kind.is_tuple:
-        return Compiled(kind, interpreter.concatenate(left.run, right.run), steps + 4)
+        items_max = min(ITEMS_MAX, left.items_max + right.items_max)
+        return Compiled(kind, interpreter.concatenate(left.run, right.run, tree.position), steps + 4, items_max)
     if kind != INT and tree.kind not in ("==", "!="):
         raise tree.error(f"`{tree.kind}` works on int, but this is {kind}")
     if tree.kind in _ARITHMETIC:
-        return Compiled(INT, interpreter.arithmetic(_ARITHMETIC[tree.kind], left.run, right.run), steps + 2)
+        run = interpreter.arithmetic(_ARITHMETIC[tree.kind], left.run, right.run, tree.position)
+        return Compiled(INT, run, steps + 2)
     run = interpreter.binary(_COMPARISONS[tree.kind], left.run, right.run)
     return Compiled(BOOL, run, steps + 1 + kind.size // READ_BYTES_PER_STEP)
 
 
 def _tuple(tree: Tree, scope: Scope) -> Compiled:
     if not tree.children:
-        return Compiled(EMPTY, interpreter.constant(()), 1)
+        return Compiled(EMPTY, interpreter.constant(()), 1, 0)
     if len(tree.children) > ITEMS_MAX:
         raise tree.error(f"a tuple has at most {ITEMS_MAX} items")
     first = _item(tree.children[0], scope)
@@ -136,50 +182,87 @@ def _tuple(tree: Tree, scope: Scope) -> Compiled:
 
 def _item(tree: Tree, scope: Scope) -> Compiled:
     item = check_value(tree, scope)
-    if item.type.name not in SCALARS:
-        raise tree.error(f"a tuple cannot contain {item.type}")
+    require_item(tree, item.type, scope.program)
     return item
 
 
 def _sequence(kind: Type, items: Sequence[Compiled]) -> Compiled:
     run = interpreter.make_tuple([item.run for item in items])
-    return Compiled(kind, run, 4 + sum(1 + item.steps for item in items))
+    return Compiled(kind, run, 4 + sum(1 + item.steps for item in items), len(items))
 
 
 def _membership(operand: Tree, container: Tree, scope: Scope) -> Compiled:
-    if container.kind == "name" and container.value in scope.program.tables:
+    if container.kind == "name" and scope.program.readable_table(str(container.value)) is not None:
         container.expect("name", 0)
-        _, key = check_key(container, operand, scope)
-        return Compiled(BOOL, interpreter.has_row(key.run), key.steps + READ_STEPS)
+        table, key = check_key(container, operand, scope)
+        fetch, steps = _fetch(container, scope)
+        return Compiled(BOOL, interpreter.has_row(fetch, interpreter.row_key(table.prefix, key.run)), key.steps + steps)
     item = _item(operand, scope)
     items = check_value(container, scope, tuple_of(item.type))
-    return Compiled(BOOL, interpreter.contains(item.run, items.run), item.steps + items.steps + ITEMS_MAX // 2)
+    steps = item.steps + items.steps + ITEMS_MAX // 2
+    if item.type.fields:
+        steps += ITEMS_MAX * (1 + item.type.size // READ_BYTES_PER_STEP)
+    return Compiled(BOOL, interpreter.contains(item.run, items.run), steps)
+
+
+def _table(tree: Tree, scope: Scope) -> TableSchema:
+    table = scope.program.readable_table(tree.name())
+    if tree.value in scope.program.indexes:
+        raise tree.error(_INDEX_ADVICE)
+    if table is None and _is_value(tree.name(), scope):
+        raise tree.error(f"{tree.value} is not a table; tuples and rows are immutable, so make a new one")
+    if table is None:
+        raise tree.error(f"{tree.value} is not a table defined above")
+    if scope.role == "constant":
+        raise tree.error("a constant cannot read a table")
+    return table
 
 
 def check_key(tree: Tree, index: Tree, scope: Scope) -> tuple[TableSchema, Compiled]:
-    """Return the table that `tree` names, and the expression that encodes `index` as a key of that table."""
-    table = scope.program.tables.get(tree.name())
-    if table is None:
-        raise tree.error(f"{tree.value} is not a table defined above, and only tables can be indexed")
-    if scope.role == "constant":
-        raise tree.error("a constant cannot read a table")
-    if not table.key.parts:
+    """Return the table that `tree` names, and `index` as a key of that table. The steps include encoding the key."""
+    table = _table(tree, scope)
+    if not table.key.parts or table.key.fields:
         key = check_value(index, scope, table.key)
     elif index.kind == "tuple" and len(index.children) == len(table.key.parts):
         pairs = zip(index.children, table.key.parts, strict=True)
         key = _sequence(table.key, [check_value(part, scope, kind) for part, kind in pairs])
     else:
         raise index.error(f"write out each part of this key, which is {table.key}")
-    return table, Compiled(NONE, interpreter.row_key(table.prefix, key.run), key.steps + 4)
+    return table, key._replace(steps=key.steps + 4)
+
+
+def _fetch(tree: Tree, scope: Scope) -> tuple[interpreter.Fetch, int]:
+    """Return how to read a row of the table that `tree` names, and the steps for it."""
+    foreign = scope.program.foreign.get(str(tree.value))
+    if foreign is None:
+        return interpreter.Run.read, READ_STEPS
+    return interpreter.fetch_foreign(foreign.contract, tree.position), READ_STEPS + limits.FOREIGN_STEPS
 
 
 def _load(tree: Tree, scope: Scope) -> Compiled:
     table, key = check_key(tree, tree.children[0], scope)
-    steps = key.steps + READ_STEPS + table.value.size // READ_BYTES_PER_STEP
-    if len(tree.children) == 1:
-        return Compiled(table.value, interpreter.load(key.run, table.decode, None), steps)
-    default = check_value(tree.children[1], scope, table.value)
-    return Compiled(table.value, interpreter.load(key.run, table.decode, default.run), steps + default.steps)
+    fetch, steps = _fetch(tree, scope)
+    steps += key.steps + prices.row_decoding_steps(table.value, scope.program.language)
+    default = check_value(tree.children[1], scope, table.value) if tree.children[1:] else None
+    encoded = interpreter.row_key(table.prefix, key.run)
+    run = interpreter.load(fetch, encoded, table.decode, default.run if default else None, tree.position)
+    return Compiled(table.value, run, steps + (default.steps if default else 0))
+
+
+def _first(tree: Tree, count: Tree, group: Sequence[Tree], scope: Scope) -> Compiled:
+    table = _table(tree, scope)
+    if table.order is None:
+        raise tree.error(f"`first` works on an OrderedTable of this contract, and {tree.value} is not one")
+    is_fixed = count.kind == "int" or (count.kind == "name" and count.value in scope.program.constants)
+    if not is_fixed or not 1 <= (most := check_value(count, scope, INT).run([])) <= ITEMS_MAX:
+        raise count.error(f"the number of keys must be a literal or a constant from 1 to {ITEMS_MAX}")
+    if len(group) != len(table.order.group):
+        wanted = ", ".join(("count", *table.key.fields[: len(table.order.group)]))
+        raise tree.error(f"write `{tree.value}.first({wanted})`")
+    pairs = zip(group, table.order.group, strict=True)
+    parts = _sequence(NONE, [check_value(part, scope, kind) for part, kind in pairs])
+    steps = parts.steps + prices.first_steps(table.order, most)
+    return Compiled(tuple_of(table.key), interpreter.first(table, most, parts.run), steps, most)
 
 
 def _with_fields(tree: Tree, row: Compiled, arguments: Sequence[Tree], scope: Scope) -> Compiled:
@@ -198,8 +281,8 @@ def _with_fields(tree: Tree, row: Compiled, arguments: Sequence[Tree], scope: Sc
         if index in values:
             raise argument.error(f"{kind.fields[index]} is given twice")
         values[index] = check_value(operand, scope, kind.parts[index])
-    if is_new and len(values) < len(kind.fields):
-        missing = [name for index, name in enumerate(kind.fields) if index not in values]
+    required = kind.fields[: len(kind.fields) - len(kind.defaults)] if is_new else ()
+    if missing := [name for index, name in enumerate(required) if index not in values]:
         raise tree.error(f"{kind} also needs: {', '.join(missing)}")
     run = interpreter.replace_fields(row.run, {index: value.run for index, value in values.items()})
     return Compiled(kind, run, 6 + row.steps + sum(1 + value.steps for value in values.values()))
@@ -219,16 +302,40 @@ def check_call(tree: Tree, scope: Scope) -> Compiled:
             return Compiled(INT, run, 3 + left.steps + right.steps)
         case "len" | "min" | "max", _:
             raise tree.error("`len` takes one tuple, and `min` and `max` take two numbers")
+        case "Code" | "sha256" as name, _ if scope.program.has_built_in(name) and name not in scope.variables:
+            return _code(tree) if name == "Code" else _sha256(tree, scope)
     row = scope.program.rows.get(str(tree.value))
     if row is None:
         return _helper_call(tree, scope)
-    return _with_fields(tree, Compiled(row, interpreter.constant((None,) * len(row.fields)), 0), tree.children, scope)
+    blank = (None,) * (len(row.fields) - len(row.defaults)) + row.defaults
+    return _with_fields(tree, Compiled(row, interpreter.constant(blank), 0), tree.children, scope)
+
+
+def _code(tree: Tree) -> Compiled:
+    if len(tree.children) != 1 or tree.children[0].kind != "str" or tree.children[0].children:
+        raise tree.error('write a fixed code as `Code("J1100")`')
+    text = tree.children[0].text(WORD_MAX)
+    if not _CODE.match(text):
+        raise tree.error(CODE_RULE)
+    return Compiled(CODE, interpreter.constant(text), 1)
+
+
+def _sha256(tree: Tree, scope: Scope) -> Compiled:
+    if not 0 < len(tree.children) <= limits.FIELDS_MAX or any(child.kind == "named" for child in tree.children):
+        raise tree.error(f"`sha256` takes 1 to {limits.FIELDS_MAX} positional arguments")
+    values = [check_value(child, scope) for child in tree.children]
+    for child, value in zip(tree.children, values, strict=True):
+        if not value.type.is_scalar:
+            raise child.error(f"`sha256` takes single values, but this is {value.type}; pass its parts one by one")
+    operands = _sequence(NONE, values)
+    steps = operands.steps + limits.HASH_STEPS + limits.PART_STEPS * len(values)
+    return Compiled(HASH, interpreter.spread(hashing.sha256, operands.run), steps)
 
 
 def _helper_call(tree: Tree, scope: Scope) -> Compiled:
     helper = scope.program.functions.get(str(tree.value))
     if helper is None or helper.role != "helper":
-        raise tree.error(f"{tree.value!a} is not a helper or a row defined above, and a function cannot call itself")
+        raise tree.error(advice.for_call(str(tree.value), scope.program.names))
     if scope.role == "constant":
         raise tree.error("a constant cannot call a helper")
     if len(tree.children) != len(helper.parameters) or any(child.kind == "named" for child in tree.children):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from p2pledger.contracts.limits import DEPTH_MAX, VARIABLES_MAX
 from p2pledger.contracts.program import Program
 from p2pledger.contracts.tree import Tree
-from p2pledger.contracts.values import EMPTY, NONE, SCALARS, Type, tuple_of
+from p2pledger.contracts.values import CODE, EMPTY, NONE, SCALARS, Type, tuple_of
 
 
 @dataclass(slots=True)
@@ -19,8 +19,8 @@ class Scope:
     """Each variable's index in the frame, and its type."""
     assigned: set[str] = field(default_factory=set)
     """The variables that have a value on every path to the current statement."""
-    loops: list[tuple[int, int]] = field(default_factory=list)
-    """Each loop's steps per round and position, so that an error can point at the most expensive one."""
+    loops: list[tuple[int, int, int]] = field(default_factory=list)
+    """Each loop's rounds, steps per round and position, so that an error can point at the most expensive one."""
     depth: int = 0
     writes: bool = False
     emits: bool = False
@@ -53,18 +53,32 @@ class Scope:
             raise tree.error(f"with the helpers that it calls, this is nested more than {DEPTH_MAX} levels deep")
 
 
-def resolve_scalar(tree: Tree) -> Type:
+def _scalars(program: Program) -> dict[str, Type]:
+    return {**SCALARS, CODE.name: CODE} if program.has_built_in(CODE.name) else SCALARS
+
+
+def resolve_scalar(tree: Tree, program: Program) -> Type:
     """Return the scalar type that an annotation names."""
-    if tree.kind != "type" or tree.children or tree.value not in SCALARS:
-        raise tree.error(f"expected one of the types {', '.join(SCALARS)} here")
-    return SCALARS[str(tree.value)]
+    scalars = _scalars(program)
+    if tree.kind != "type" or tree.children or tree.value not in scalars:
+        raise tree.error(f"expected one of the types {', '.join(scalars)} here")
+    return scalars[str(tree.value)]
 
 
 def resolve_type(tree: Tree, program: Program) -> Type:
     """Return the type that an annotation names."""
     if tree.kind == "many":
-        return tuple_of(resolve_scalar(*tree.expect("many", 1)))
-    found = SCALARS.get(str(tree.value)) or program.rows.get(str(tree.value))
+        (item,) = tree.expect("many", 1)
+        return tuple_of(require_item(item, resolve_type(item, program), program))
+    scalars = _scalars(program)
+    found = scalars.get(str(tree.value)) or program.rows.get(str(tree.value))
     if tree.kind != "type" or tree.children or found is None:
-        raise tree.error(f"expected a type: {', '.join(SCALARS)}, tuple[one of these, ...], or a row defined above")
+        raise tree.error(f"expected a type: {', '.join(scalars)}, a row defined above, or tuple[one of these, ...]")
     return found
+
+
+def require_item(tree: Tree, kind: Type, program: Program) -> Type:
+    """Return a type if a tuple may have items of it."""
+    if not kind.is_scalar and not (kind.is_flat and program.language > 1):
+        raise tree.error(f"a tuple cannot contain {kind}; its items are single values, or rows that have no tuples")
+    return kind

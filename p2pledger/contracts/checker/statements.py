@@ -1,10 +1,12 @@
 """Check and price statements."""
 
 from p2pledger.contracts import interpreter
+from p2pledger.contracts.checker import prices
 from p2pledger.contracts.checker.expressions import check_call, check_key, check_value
 from p2pledger.contracts.checker.scope import Scope, resolve_type
-from p2pledger.contracts.limits import EMIT_STEPS, ITEMS_MAX, REASON_MAX, WRITE_BYTES_PER_STEP, WRITE_STEPS
+from p2pledger.contracts.limits import EMIT_STEPS, ITEMS_MAX, REASON_MAX
 from p2pledger.contracts.program import Compiled
+from p2pledger.contracts.tables import TableSchema
 from p2pledger.contracts.tree import Tree
 from p2pledger.contracts.values import BOOL, EMPTY, NONE
 
@@ -37,17 +39,13 @@ def _statement(tree: Tree, scope: Scope) -> Compiled:
             slot = scope.assign(tree, declared or value.type)
             return Compiled(NONE, interpreter.assign(slot, value.run), 1 + value.steps)
         case "store", [index, operand]:
-            table, key = check_key(tree, index, scope)
-            value = check_value(operand, scope, table.value)
-            steps = key.steps + value.steps + _record_write(table.key.size + table.value.size, scope)
-            return Compiled(NONE, interpreter.store(key.run, value.run), steps)
+            return _store(tree, index, operand, scope)
         case "delete", [index]:
-            table, key = check_key(tree, index, scope)
-            return Compiled(NONE, interpreter.delete(key.run), key.steps + _record_write(table.key.size, scope))
+            return _delete(tree, index, scope)
         case "emit", [operand]:
             scope.emit(tree)
             scope.writes = True
-            kind, run, steps = check_value(operand, scope)
+            kind, run, steps, _ = check_value(operand, scope)
             if not kind.fields:
                 raise operand.error(f"an event must be a row, but this is {kind}")
             return Compiled(NONE, interpreter.emit(kind.name, run), steps + EMIT_STEPS + kind.size)
@@ -64,19 +62,41 @@ def _statement(tree: Tree, scope: Scope) -> Compiled:
         case "require", [operand]:
             test, reasons = check_value(operand, scope, BOOL), scope.program.reasons
             reasons.append(tree.text(REASON_MAX))
-            return Compiled(NONE, interpreter.require(test.run, len(reasons) - 1), 1 + test.steps)
+            return Compiled(NONE, interpreter.require(test.run, len(reasons) - 1, tree.position), 1 + test.steps)
         case "call", _:
             call = check_call(tree, scope)
             if call.type != NONE:
-                raise tree.error("the result of this call is not used")
+                raise tree.error("the result of this call is not used; assign it to a variable")
             return Compiled(NONE, interpreter.discard(call.run), 1 + call.steps)
     raise tree.error("expected a statement here")
 
 
-def _record_write(size: int, scope: Scope) -> int:
-    """Note that the function writes, and return the steps for writing `size` bytes."""
+def _written_key(tree: Tree, index: Tree, scope: Scope) -> tuple[TableSchema, Compiled]:
+    """Check the table and key of a write, and note that the function writes."""
+    if tree.value in scope.program.foreign:
+        owner = scope.program.foreign[str(tree.value)].contract
+        raise tree.error(f"{tree.value} belongs to the contract {owner}, and only that contract can change it")
     scope.writes = True
-    return WRITE_STEPS + size // WRITE_BYTES_PER_STEP
+    return check_key(tree, index, scope)
+
+
+def _store(tree: Tree, index: Tree, operand: Tree, scope: Scope) -> Compiled:
+    table, key = _written_key(tree, index, scope)
+    value = check_value(operand, scope, table.value)
+    if table.indexes or table.order:
+        run = interpreter.store_with_upkeep(table, key.run, value.run)
+    else:
+        run = interpreter.store(interpreter.row_key(table.prefix, key.run), value.run)
+    return Compiled(NONE, run, key.steps + value.steps + prices.store_steps(table))
+
+
+def _delete(tree: Tree, index: Tree, scope: Scope) -> Compiled:
+    table, key = _written_key(tree, index, scope)
+    if table.indexes or table.order:
+        run = interpreter.delete_with_upkeep(table, key.run, tree.position)
+    else:
+        run = interpreter.delete(interpreter.row_key(table.prefix, key.run), tree.position)
+    return Compiled(NONE, run, key.steps + prices.delete_steps(table))
 
 
 def _if(tree: Tree, scope: Scope) -> Compiled:
@@ -105,5 +125,6 @@ def _for(tree: Tree, scope: Scope) -> Compiled:
     body = check_block(block, scope)
     scope.assigned = before  # The tuple may be empty.
     each = 1 + body.steps
-    scope.loops.append((each, tree.position))
-    return Compiled(NONE, interpreter.loop(slot, items.run, body.run), 1 + items.steps + ITEMS_MAX * each)
+    rounds = ITEMS_MAX if scope.program.language == 1 else items.items_max
+    scope.loops.append((rounds, each, tree.position))
+    return Compiled(NONE, interpreter.loop(slot, items.run, body.run), 1 + items.steps + rounds * each)

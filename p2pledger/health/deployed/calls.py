@@ -1,11 +1,12 @@
 """Call an action of a deployed contract."""
 
+from functools import partial
 from typing import Annotated
 
 from msgspec import Meta
 
 from p2pledger import contracts
-from p2pledger.contracts.interpreter import Aborted, Run
+from p2pledger.contracts.interpreter import Aborted, Read, Run
 from p2pledger.contracts.limits import STEPS_MAX
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.execution.steps import Metered
@@ -14,7 +15,7 @@ from p2pledger.health.deployed.catalogue import Arguments, Identifier, Name
 from p2pledger.health.identity import credentials, directory, guardian_state
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Declined, InvalidInput, Refused
-from p2pledger.primitives.ids import Bytes32
+from p2pledger.primitives.ids import AccountKey, Bytes32
 from p2pledger.state.view import StateView, Values, Writes
 
 
@@ -49,7 +50,7 @@ class ContractEmitted(Record, frozen=True, tag=114):
 
 def call_action(operation: ContractCall, call: Call, state: StateView) -> Outcome:
     """Execute `ContractCall`; see that class for the refusal codes."""
-    name, caller = operation.name, _caller(call, state)
+    name, caller = operation.name, caller_of(call.author, call.time_ms, state)
     deployment = catalogue.deployment_of(name, state)
     if deployment is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -60,7 +61,7 @@ def call_action(operation: ContractCall, call: Call, state: StateView) -> Outcom
         raise Refused(Code.E_NOT_FOUND)
     if operation.steps != action.steps:
         raise Refused(Code.E_FORMAT)
-    run = Run(state, keys.rows(name))
+    run = run_of(name, state)
     try:
         action(run, caller, *action.decode_arguments(operation.arguments))
     except InvalidInput as error:
@@ -71,6 +72,18 @@ def call_action(operation: ContractCall, call: Call, state: StateView) -> Outcom
         raise Refused(Code.E_QUOTA)
     events = [encode(ContractEmitted(name, deployment.program, row, fields)) for row, fields in run.events]
     return Outcome(writes_of(name, run, state), events)
+
+
+def run_of(name: str, state: Values) -> Run:
+    """Return an empty run of a deployed program."""
+    return Run(state, keys.rows(name), partial(_rows_of, state))
+
+
+def _rows_of(state: Values, name: str) -> Read | None:
+    deployment = catalogue.deployment_of(name, state)
+    assert deployment is not None, "a program is adopted only after the contracts that it reads"
+    prefix = keys.rows(name)
+    return None if deployment.status == "retired" else lambda key: state.get(prefix + key)
 
 
 def size_of(name: str, state: Values) -> int:
@@ -90,21 +103,30 @@ def roles_of(did: bytes, time_ms: int, state: StateView) -> tuple[str, ...]:
     return tuple(sorted({held.role for held in credentials.credentials_of(did, state) if held.is_valid(time_ms)}))
 
 
-def _caller(call: Call, state: StateView) -> contracts.Call:
-    if not directory.may_act(call.author, state):
+def caller_of(author: AccountKey, time_ms: int, state: StateView) -> contracts.Call:
+    """Describe the sender of a call to its contract. Raise Refused if this key may not call contracts now."""
+    if not directory.may_act(author, state):
         raise Refused(Code.E_SUSPENDED)
-    organisation = directory.organisation_by_key(call.author, state)
+    caller = describe_caller(author, time_ms, state)
+    if caller.kind == "patient":
+        guardian_state.require_not_frozen(caller.caller, time_ms, state)
+    return caller
+
+
+def describe_caller(author: AccountKey, time_ms: int, state: StateView) -> contracts.Call:
+    """Describe an organisation or an identity. This reads only state that the key itself may read."""
+    organisation = directory.organisation_by_key(author, state)
     if organisation is not None:
         own = contracts.Id(organisation.id)
-        return contracts.Call(own, organisation.kind, own, (), call.time_ms)
-    person = directory.identity_by_key(call.author, state)
-    assert person is not None, "only organisations and identities may act"
+        return contracts.Call(own, organisation.kind, own, (), time_ms)
+    person = directory.identity_by_key(author, state)
+    if person is None:
+        raise Refused(Code.E_SUSPENDED)
     did = contracts.Id(person.did)
     if person.kind == "patient":  # Patients do not act for their custodian.
-        guardian_state.require_not_frozen(did, call.time_ms, state)
-        return contracts.Call(did, person.kind, contracts.Id(bytes(16)), (), call.time_ms)
-    roles = roles_of(did, call.time_ms, state)
-    return contracts.Call(did, person.kind, contracts.Id(person.organisation), roles, call.time_ms)
+        return contracts.Call(did, person.kind, contracts.Id(bytes(16)), (), time_ms)
+    roles = roles_of(did, time_ms, state)
+    return contracts.Call(did, person.kind, contracts.Id(person.organisation), roles, time_ms)
 
 
 CONTRACTS: Contracts = {ContractCall: call_action}

@@ -4,14 +4,18 @@ The checks raise Rejected. A receipt keeps only its code, but clients run the sa
 """
 
 import re
+from collections.abc import Iterator
+from itertools import islice
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 from msgspec.structs import replace
 
 from p2pledger.contracts.checker import check
+from p2pledger.contracts.compatibility import foreign_obstacles, upgrade_obstacles
 from p2pledger.contracts.limits import PROGRAM_BYTES_MAX
 from p2pledger.contracts.program import Program
+from p2pledger.contracts.tables import ForeignSchema
 from p2pledger.contracts.values import INT
 from p2pledger.execution.contract import Outcome
 from p2pledger.health.deployed import catalogue, keys
@@ -27,6 +31,7 @@ LANGUAGES_MAX = 16
 SENTENCE_BYTES_MAX = 600
 """With the largest program, the sentences in all languages must fit in one state value."""
 
+_OBSTACLES_SHOWN = 10
 _LANGUAGE = re.compile(r"[a-z]{2,3}(-[A-Za-z0-9]{2,8})?")
 _PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
@@ -70,13 +75,13 @@ class Checked(Record, frozen=True):
     hook_steps: U64 = 0
 
 
-def check_change(name: str, change: Change, state: Values) -> Checked:
-    """Check a change and its program. Raise Rejected if it is impossible."""
+def check_change(name: str, change: Change, state: Values, language: int = 1) -> Checked:
+    """Check a change and its program, on a chain whose newest language version is `language`. Raise Rejected."""
     before = catalogue.deployment_of(name, state)
     if before is not None and before.status == "retired":
         raise Rejected(Code.E_STATE, f"{name} is retired, which is final; deploy under a new name")
     if isinstance(change, Deploy):
-        return _check_deploy(change, before, state)
+        return _check_deploy(name, change, language, state)
     if before is None:
         raise Rejected(Code.E_NOT_FOUND, f"nothing is deployed under the name {name}")
     if isinstance(change, Close) and (before.use, before.status) != ("template", "active"):
@@ -84,12 +89,15 @@ def check_change(name: str, change: Change, state: Values) -> Checked:
     return Checked()
 
 
-def _check_deploy(change: Deploy, before: Deployment | None, state: Values) -> Checked:
+def _check_deploy(name: str, change: Deploy, language: int, state: Values) -> Checked:
     try:
-        program = check(change.program)  # Not cached, or mere proposals could evict the programs that are in use.
+        program = check(change.program, language)  # Not cached, or mere proposals could evict programs in use.
     except InvalidInput as error:
         raise Rejected(Code.E_FORMAT, str(error)) from error
     checked = Checked(_check_use(change, program), _hook_steps(program))
+    for foreign in program.foreign.values():
+        _check_foreign(name, foreign, state)
+    before = catalogue.deployment_of(name, state)
     if before is None:
         return checked
     if before.use == "template":
@@ -98,11 +106,37 @@ def _check_deploy(change: Deploy, before: Deployment | None, state: Values) -> C
         raise Rejected(Code.E_STATE, f"a {before.use} cannot become a {change.use}; use a new name")
     if _deployment(change, before.version, checked.settings) == before:
         raise Rejected(Code.E_DUP, f"this is already deployed, as version {before.version}")
-    for table, old in catalogue.program_of(before.program, state).tables.items():
-        new = program.tables.get(table)
-        if new is None or (new.key, new.value) != (old.key, old.value):
-            raise Rejected(Code.E_STATE, f"an upgrade must keep the table {table} with its types; add a new table")
+    old = catalogue.program_of(before.program, state)
+    obstacles = _older_upgrade_obstacles(old, program) if language == 1 else upgrade_obstacles(old, program)
+    _require_none(f"this cannot replace version {before.version} of {name}", obstacles)
     return checked
+
+
+def _older_upgrade_obstacles(old: Program, new: Program) -> Iterator[str]:
+    """Yield what protocol version 3 has against an upgrade. It demands the very same types, down to their names."""
+    for name, before in old.tables.items():
+        after = new.tables.get(name)
+        if after is None or (after.key, after.value) != (before.key, before.value):
+            yield from upgrade_obstacles(old, new)
+            yield f"before protocol version 4, an upgrade must keep the table {name} with its types and their names"
+            return
+
+
+def _check_foreign(name: str, foreign: ForeignSchema, state: Values) -> None:
+    if foreign.contract == name:
+        raise Rejected(Code.E_FORMAT, f"{name} names itself in a ForeignTable; read its table {foreign.table} directly")
+    owner = catalogue.deployment_of(foreign.contract, state)
+    if owner is None:
+        raise Rejected(Code.E_NOT_FOUND, f"{name} reads the contract {foreign.contract}; deploy that one first")
+    if owner.status == "retired":
+        raise Rejected(Code.E_STATE, f"{name} reads the contract {foreign.contract}, which is retired")
+    obstacles = foreign_obstacles(foreign, catalogue.program_of(owner.program, state))
+    _require_none(f"{name} cannot read what it declares", obstacles)
+
+
+def _require_none(summary: str, obstacles: Iterator[str]) -> None:
+    if found := list(islice(obstacles, _OBSTACLES_SHOWN)):
+        raise Rejected(Code.E_STATE, "\n  ".join([f"{summary}:", *found]))
 
 
 def _deployment(change: Deploy, version: int, settings: tuple[str, ...]) -> Deployment:

@@ -42,8 +42,9 @@ class ContractPropose(Metered, frozen=True, tag=112):
     """Propose to deploy, upgrade, close or retire a program. This must be the only operation in its transaction.
 
     Sent by a member that runs a validator, and counts as its vote. Refused with E_ROLE, E_FORMAT (the program is
-    invalid or does not suit its use), E_NOT_FOUND, E_STATE (the deployment cannot change in this way), E_DUP (it is
-    already deployed or proposed) or E_QUOTA (too many open proposals, policies, policies' steps or deployments).
+    invalid or does not suit its use), E_NOT_FOUND, E_STATE (the deployment cannot change in this way, or the program
+    cannot read another contract's table), E_DUP (it is already deployed or proposed) or E_QUOTA (too many open
+    proposals, policies, policies' steps or deployments).
     """
 
     name: Name
@@ -112,6 +113,8 @@ class ContractVoting:
 
     governance: Governance
     others: Contracts
+    language: int = 1
+    """The newest version of the contract language that may be proposed."""
 
     @property
     def contracts(self) -> Contracts:
@@ -127,7 +130,7 @@ class ContractVoting:
             raise Refused(Code.E_DUP)
         if sum(type(one.operation.change) is type(operation.change) for one in own) >= OPEN_PER_MEMBER_MAX:
             raise Refused(Code.E_QUOTA)
-        checked = changes.check_change(operation.name, operation.change, state)
+        checked = changes.check_change(operation.name, operation.change, state, self.language)
         changes.require_room(operation.name, operation.change, checked, state)
         board = board_of(state)
         number = board.newest + 1

@@ -3,14 +3,14 @@
 from collections.abc import Container, Sequence
 
 from p2pledger import contracts
-from p2pledger.contracts.interpreter import Aborted, Run
+from p2pledger.contracts.interpreter import Aborted
 from p2pledger.health import state_keys
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.access.policy_notes import PolicyVerdict
 from p2pledger.health.consent import restrictions
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.health.deployed import calls, catalogue, keys
+from p2pledger.health.deployed import calls, catalogue
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.personal_groups import personal_among
@@ -64,7 +64,7 @@ class Policy(Value, frozen=True):
             return PolicyVerdict(name, deployment.version, RETIRED)
         program = catalogue.program_of(deployment.program, state)
         readings = self._readings(access, program.words, state)
-        run, *others = runs = [Run(state, keys.rows(name)) for _ in readings]
+        run, *others = runs = [calls.run_of(name, state) for _ in readings]
         try:
             for reading, own in zip(readings, runs, strict=True):
                 for hook in hooks:
