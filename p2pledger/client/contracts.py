@@ -1,25 +1,41 @@
-"""Use a consortium's deployed contracts: propose them, call them, prove their rows and decode their events."""
+"""Use a consortium's deployed contracts: propose and call them, prove and list their rows, and decode their events."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from p2pledger.client.call_replay import replay
 from p2pledger.client.feed import Notice
-from p2pledger.client.fresh import fresh_state, has_operation
+from p2pledger.client.fresh import fresh_checkpoint, fresh_state, has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
+from p2pledger.client.requests import FAULTS
+from p2pledger.client.rows import RowPage, fetch_page
 from p2pledger.contracts.arguments import encode_arguments, encode_key, with_field_names
 from p2pledger.contracts.checker import check
+from p2pledger.contracts.faults import Fault, Source, describe, describe_possible
+from p2pledger.contracts.listing import Listing, Row
+from p2pledger.contracts.parser import translate
+from p2pledger.contracts.printer import to_source
 from p2pledger.contracts.program import Function, Program, TableSchema
-from p2pledger.contracts.values import decoder_of
-from p2pledger.health.deployed import catalogue, changes, keys, proposals
+from p2pledger.contracts.values import decoder_of, stored_decoder_of
+from p2pledger.health.deployed import catalogue, changes, keys, proposals, readers
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.deployed.proposals import ContractProposal, ContractPropose
 from p2pledger.health.identity.organisation_proposals import decode_numbers
+from p2pledger.network.contract_api import ROWS_MAX, GetRows
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Declined, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import Height
 
-"""How long to wait for a checkpoint that proves a recent change, before returning the value at the last one."""
+
+class ContractFault(Declined):
+    """A call ended with a fault, such as a missing row. `fault` and the exception's note say where."""
+
+    def __init__(self, reason: int, text: str, fault: Fault) -> None:
+        super().__init__(reason, text)
+        self.fault = fault
+        self.add_note(str(fault))
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +46,8 @@ class Contract:
     name: str
     deployment: Deployment
     program: Program
+    source: Source | None = None
+    """The author's file, if faults are to name its lines."""
 
     def action(self, name: str) -> Function:
         """Look up an action, or raise InvalidInput."""
@@ -56,12 +74,36 @@ class Contract:
     async def call(self, action: str, /, *arguments: Any, **named: Any) -> Receipt:
         """Call an action and return its proven receipt.
 
-        Raise Declined with the author's reason if the contract refuses, and otherwise as `LedgerClient.submit` does.
+        Raise Declined with the author's reason if the contract refuses, its subclass ContractFault if the call faults,
+        and otherwise as `LedgerClient.submit` does.
         """
+        operation = self.operation(action, *arguments, **named)
         try:
-            return await self.ledger.submit(self.operation(action, *arguments, **named))
+            return await self.ledger.submit(operation)
         except Declined as declined:
-            raise Declined(declined.reason, f"{self.name}: {self.program.reasons[declined.reason]}") from None
+            raise await self.explain(operation, declined) from None
+
+    async def explain(self, operation: ContractCall, declined: Declined) -> Declined:
+        """Return the error to raise for a call of this contract that was declined.
+
+        A receipt has only the number of the reason. The place of a fault is found by running the call again here, on
+        the node's newest rows. If this key may not read them, or they have changed, all possible places are listed.
+        """
+        reason, program = declined.reason, self.program
+        text = f"{self.name}: {program.reasons[reason]}"
+        if not program.is_fault(reason):
+            return Declined(reason, text)
+        source = self.source
+        if source is None:
+            try:
+                printed = to_source(await fetch_encoded_program(self.ledger, operation.program))
+            except FAULTS:  # The refusal is certain, and matters more than its place.
+                return Declined(reason, text)
+            source = Source(printed, f"<contract show {self.name} --source-only>")
+        aborted = await replay(self.ledger, operation, program)
+        if aborted is not None and aborted.reason == reason:
+            return ContractFault(reason, text, describe(aborted, program, source))
+        return ContractFault(reason, text, describe_possible(reason, operation.action, program, source))
 
     def row_key(self, table: str, key: Any) -> bytes:
         """Return a row's state key, with which `LedgerClient.proven` fetches a proof to pass on."""
@@ -71,7 +113,35 @@ class Contract:
         """Return a checkpoint's height and the row at that height, or None. Both presence and absence are proven."""
         schema = self.table(table)
         height, data = await _recent_state(self.ledger, self.row_key(table, key))
-        return height, None if data is None else with_field_names(schema.decode(data), schema.value)
+        return height, None if data is None else with_field_names(stored_decoder_of(schema.value)(data), schema.value)
+
+    async def page(
+        self, source: str, /, *equal: Any, after: bytes | None = None, limit: int = 100, at_least: int | None = None
+    ) -> RowPage:
+        """Return up to `limit` proven rows of a table, or of a table by one of its indexes.
+
+        `equal` narrows the listing: it has values for the first parts of the table's key, or for the index's first
+        fields. `after` is the `next` of the page before. The page is from a checkpoint of the height `at_least` or
+        later. By default, the first page covers every call so far. Raise InvalidInput, Rejected or Unavailable.
+        """
+        listing = Listing(self.program, source, equal)
+        listing.require_position(after or b"")
+        if not 1 <= limit <= ROWS_MAX:
+            raise InvalidInput(f"a page has 1 to {ROWS_MAX} rows, not {limit}")
+        if at_least is None:
+            at_least = 0 if after else await fresh_checkpoint(self.ledger)
+        request = GetRows(0, self.name, source, encode(listing.equal), after or b"", limit)
+        return await fetch_page(self.ledger, request, listing, at_least)
+
+    async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row, None]:
+        """Yield the rows of all pages. A row that does not change meanwhile comes exactly once from an honest node."""
+        page = await self.page(source, *equal, limit=ROWS_MAX)
+        while True:
+            for row in page.rows:
+                yield row
+            if page.next is None:
+                return
+            page = await self.page(source, *equal, after=page.next, limit=ROWS_MAX, at_least=page.height)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +156,8 @@ class EventDecoder:
         if event.program not in self._programs:
             self._programs[event.program] = await fetch_program(self.ledger, event.program)
         row = self._programs[event.program].rows[event.row]
-        return dict(zip(row.fields, decoder_of(row)(event.fields), strict=True))
+        named: dict[str, Any] = with_field_names(decoder_of(row)(event.fields), row)
+        return named
 
 
 async def follow_events(
@@ -139,12 +210,22 @@ async def list_deployments(ledger: LedgerClient) -> dict[str, Deployment]:
     return {name: found for name in names if (found := await fetch_deployment(ledger, name)) is not None}
 
 
-async def open_contract(ledger: LedgerClient, name: str) -> Contract:
-    """Open the current version of a contract, policy or template. Raise InvalidInput if there is none."""
+async def open_contract(ledger: LedgerClient, name: str, source: Source | None = None) -> Contract:
+    """Open the current version of a contract, policy or template. Raise InvalidInput if there is none.
+
+    The chain keeps no line numbers. Pass the author's file as `source` to have faults name its lines.
+    """
     deployment = await fetch_deployment(ledger, name)
     if deployment is None:
         raise InvalidInput(f"nothing is deployed under the name {name}; see 'contract list' and 'proposal list'")
-    return Contract(ledger, name, deployment, await fetch_program(ledger, deployment.program))
+    if source is not None and catalogue.program_hash(translate(*source)) != deployment.program:
+        raise InvalidInput(f"{source.file} is not the source of version {deployment.version} of {name}")
+    return Contract(ledger, name, deployment, await fetch_program(ledger, deployment.program), source)
+
+
+async def newest_language(ledger: LedgerClient) -> int:
+    """Return the newest version of the contract language that the chain accepts."""
+    return 2 if await has_operation(ledger, readers.ContractReadersSet) else 1
 
 
 async def propose(ledger: LedgerClient, name: str, change: changes.Change) -> Receipt:
@@ -152,14 +233,29 @@ async def propose(ledger: LedgerClient, name: str, change: changes.Change) -> Re
     catalogue.check_name(name)
     if not await has_operation(ledger, ContractPropose):
         raise InvalidInput("contracts need protocol version 3; see 'p2pledger chain upgrade status'")
-    known = {keys.deployment(name): (await _recent_state(ledger, keys.deployment(name)))[1]}
-    if (before := catalogue.deployment_of(name, known)) is not None:
-        known[keys.program(before.program)] = await fetch_encoded_program(ledger, before.program)
+    known: dict[bytes, bytes | None] = {}
+    read = check(change.program).foreign.values() if isinstance(change, changes.Deploy) else ()
+    for one in sorted({name, *(foreign.contract for foreign in read)}):
+        known[keys.deployment(one)] = (await _recent_state(ledger, keys.deployment(one)))[1]
+        if (deployed := catalogue.deployment_of(one, known)) is not None:
+            known[keys.program(deployed.program)] = await fetch_encoded_program(ledger, deployed.program)
     try:
-        changes.check_change(name, change, known)
+        changes.check_change(name, change, known, await newest_language(ledger))
     except Rejected as error:
         raise InvalidInput(error.detail) from error
     return await ledger.submit(ContractPropose(name, change))
+
+
+async def list_dependents(ledger: LedgerClient, name: str) -> list[str]:
+    """Return the deployments that read a table of this contract, and are not retired."""
+    live = {other: one for other, one in (await list_deployments(ledger)).items() if one.status != "retired"}
+    programs = {other: await fetch_program(ledger, one.program) for other, one in live.items()}
+    return [other for other, one in programs.items() if any(read.contract == name for read in one.foreign.values())]
+
+
+async def fetch_reader_grants(ledger: LedgerClient, organisation: bytes) -> tuple[readers.ReaderGrant, ...]:
+    """Return whom an organisation lets read contracts, proven and up to date. Members only."""
+    return readers.decode_grants((await fresh_state(ledger, keys.readers(organisation)))[1])
 
 
 async def fetch_proposal(ledger: LedgerClient, number: int) -> ContractProposal | None:

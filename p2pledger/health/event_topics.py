@@ -43,7 +43,8 @@ Topic = Literal[
 - `release`: a validator reports that it has released key shares for an allowed access.
 - `erasure`: erasure requests, the custodian's decisions, and the holders' certificates.
 - `integrity`: somebody received a record that does not match its commitment.
-- `contract`: the events of deployed contracts, and their deployments, upgrades and retirements. Only members get these.
+- `contract`: the events of deployed contracts, and their deployments, upgrades and retirements. Only members, and the
+  readers whom they name, get these.
 - `consent-settings`: restored default policies, limits on proxies, and the votes on them. Nodes before 0.4.0 lack it.
 """
 

@@ -21,7 +21,7 @@ from p2pledger.health.access import break_glass, emergency, leases
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import blocks, proxies, proxy_limits, proxy_rules, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
-from p2pledger.health.deployed import calls, changes
+from p2pledger.health.deployed import calls, changes, readers
 from p2pledger.health.deployed import proposals as contract_proposals
 from p2pledger.health.enrolment import claims, desk_recovery, merges, paper
 from p2pledger.health.enrolment import contracts as enrolment_contracts
@@ -136,6 +136,7 @@ Operation: TypeAlias = (
     | contract_proposals.ContractPropose
     | contract_proposals.ContractAgree
     | calls.ContractCall
+    | readers.ContractReadersSet
 )
 AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation | addresses.AddressesPublish
 """Every operation that a transaction can contain: the health application's and the ledger's own."""
@@ -207,6 +208,7 @@ Event: TypeAlias = (
     | trials.StudyChanged
     | changes.ContractChanged
     | calls.ContractEmitted
+    | readers.ContractReadersChanged
 )
 AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event | addresses.AddressesPublished
 """Every event that a receipt can contain: the health application's and the ledger's own."""

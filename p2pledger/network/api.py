@@ -17,6 +17,7 @@ from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.moved import names_of
 from p2pledger.network import ledger_api
 from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
+from p2pledger.network.contract_api import FollowContract, GetRows, RowsReply
 from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
@@ -198,6 +199,7 @@ Query: TypeAlias = (
     | GetState
     | GetCurrent
     | AffairsQuery
+    | GetRows
     | GetLog
     | GetAccount
     | GetNonceUse
@@ -228,7 +230,7 @@ Query: TypeAlias = (
 """A request that submits no transaction and has exactly one reply."""
 Question: TypeAlias = Submit | Query
 """A request that has exactly one reply."""
-Request: TypeAlias = Question | Subscribe | SubmitMany | InNameOf
+Request: TypeAlias = Question | Subscribe | FollowContract | SubmitMany | InNameOf
 
 
 # Replies
@@ -355,6 +357,7 @@ Reply: TypeAlias = (
     | StateReply
     | CurrentReply
     | ValuesReply
+    | RowsReply
     | LogReply
     | AccountReply
     | NonceUseReply

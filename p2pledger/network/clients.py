@@ -344,7 +344,7 @@ class ClientServer:
         return seconds + size / self.settings.line_bytes_per_s
 
     async def _answer(self, connection: _Connection, session: Session, request: Any) -> None:
-        if type(request) is self._dialect.subscription:
+        if isinstance(request, self._dialect.subscription or ()):
             await self._feed(connection, session, cast("Subscribe", request))
         elif isinstance(request, SubmitMany):
             self._reply(

@@ -27,8 +27,9 @@ class Cursor(Record, frozen=True):
 class Subscribe(Record, frozen=True, tag=22):
     """Subscribe to events from a position on, including future ones. Replies: FeedReply, until the session ends.
 
-    Patients get the events about themselves. Organisations get all events, or those about `pid`. Others get
-    Failure(E_ROLE). A Failure ends the subscription; for a slow reader, it names the position to resume from.
+    Patients get the events about themselves. Organisations get all events, or those about `pid`. A reader of all
+    contracts may ask for the topic `contract` alone. Others get Failure(E_ROLE). A Failure ends the subscription; for a
+    slow reader, it names the position to resume from.
     """
 
     id: U64

@@ -12,7 +12,8 @@ from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.deployed.proposals import ContractVoting
+from p2pledger.health.deployed import readers
+from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
@@ -26,8 +27,11 @@ class FourthApplication(three.ThirdApplication):
     """The application for protocol version 4."""
 
     def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
-        """Return the initial state of a chain that enforces restrictions from its first block."""
-        return {**super().genesis_writes(founding), **granting.OPENING_WRITES}
+        """Return the initial state of a chain that enforces restrictions from its first block.
+
+        Its founders also get a first grant to readers of contracts, which an upgraded chain's members do not.
+        """
+        return {**super().genesis_writes(founding), **granting.OPENING_WRITES, **readers.founding_writes(founding)}
 
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
@@ -57,14 +61,18 @@ def _contracts(periods: Periods) -> Contracts:
         **holder_rules.CONTRACTS,
         **granting.CONTRACTS,
         **proxy_contracts.CONTRACTS,
+        **readers.CONTRACTS,
     }
 
 
 def _governance_contracts(periods: Periods) -> Contracts:
-    """Return the contracts for proposals and votes of version 3, with a `Ready` that waits for key shares."""
+    """Return the contracts for proposals and votes of version 3, with the newer contract language.
+
+    `Ready` also waits for key shares.
+    """
     governance = Governance(holder_rules.ProvingOrganisations(), periods)
-    voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready})
-    return {**three.governance_contracts(periods), Ready: voting.ready}
+    voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready}, language=2)
+    return {**three.governance_contracts(periods), ContractPropose: voting.propose, Ready: voting.ready}
 
 
 CONTRACTS: Contracts = _contracts(two.PERIODS)

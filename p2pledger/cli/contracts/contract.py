@@ -1,15 +1,16 @@
 """`p2pledger contract`: the command group, and the commands that use what is deployed."""
 
 from contextlib import aclosing
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import CursorValue
-from p2pledger.cli.contracts import deployment
+from p2pledger.cli.contracts import deployment, readers
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
@@ -21,10 +22,9 @@ _CALL_ADVICE = {
     Code.E_STATE: "the contract has just been upgraded or retired; see 'contract show' before you call it again",
     Code.E_QUOTA: "if the contract's rows are full, the members can raise its quota with 'contract upgrade --mib'",
 }
-_ROW_ADVICE = {Code.E_ROLE: "members can read every row, and people only the rows whose key begins with their own id"}
 
 
-@click.group(cls=CommandGroup, commands=deployment.COMMANDS)
+@click.group(cls=CommandGroup, commands=(*deployment.COMMANDS, readers.readers))
 def contract() -> None:
     """Deploy and use the consortium's own contracts and policies."""
 
@@ -44,8 +44,9 @@ def list_contracts(connection: Connection) -> None:
 
 @contract.command()
 @click.argument("name")
+@click.option("--source-only", is_flag=True, help="Leave out the terms, so that line numbers match those of faults.")
 @with_connection
-def show(connection: Connection, name: str) -> None:
+def show(connection: Connection, name: str, source_only: bool) -> None:
     """Print the source that runs under NAME, and its terms."""
     from p2pledger.cli.contracts.display import show_source, terms
     from p2pledger.client.contracts import fetch_encoded_program, open_contract
@@ -57,7 +58,8 @@ def show(connection: Connection, name: str) -> None:
         facts = {"name": name, "version": found.version, "status": found.status, **terms(found)}
         if (await ledger.whoami()).role == "organisation":
             facts["bytes used"] = int.from_bytes((await ledger.state(keys.size(name)))[1] or b"", "big")
-        show_source(connection.session, facts, to_source(await fetch_encoded_program(ledger, found.program)))
+        source = to_source(await fetch_encoded_program(ledger, found.program))
+        show_source(connection.session, {} if source_only else facts, source)
 
     connection.ask(connection.anybody(), work)
 
@@ -66,20 +68,23 @@ def show(connection: Connection, name: str) -> None:
 @click.argument("name")
 @click.argument("action")
 @click.argument("pairs", nargs=-1, metavar="[PARAMETER=VALUE]...")
+@click.option("--source", "file", type=FILE, help="The author's file, so that a fault names the line in that file.")
 @with_connection
-def call(connection: Connection, name: str, action: str, pairs: tuple[str, ...]) -> None:
+def call(connection: Connection, name: str, action: str, pairs: tuple[str, ...], file: Path | None) -> None:
     """Call ACTION of the contract NAME, and show its events.
 
     Write an Id in hexadecimal or as a member's name, and a Hash in hexadecimal. Separate the items of a tuple with
-    commas, and the fields of a row with semicolons.
+    commas, and the fields of a row with semicolons, as in lines='J1100;2,99213;1'.
     """
     from p2pledger.cli.contracts.display import describe_event, with_advice
     from p2pledger.client.contracts import EventDecoder, open_contract
     from p2pledger.health.deployed.calls import ContractEmitted
     from p2pledger.wallet.consents import events_of
 
+    source = None if file is None else deployment.read_source(file)
+
     async def work(ledger: "LedgerClient") -> dict[str, Any]:
-        opened, decoder = await open_contract(ledger, name), EventDecoder(ledger)
+        opened, decoder = await open_contract(ledger, name, source), EventDecoder(ledger)
         with with_advice(_CALL_ADVICE):
             executed = (await opened.call(action, **_arguments(connection, opened.action(action), pairs))).executed
         emitted = [event for event in events_of(executed) if isinstance(event, ContractEmitted)]
@@ -113,23 +118,74 @@ def _arguments(connection: Connection, action: "Function", pairs: tuple[str, ...
 def row(connection: Connection, name: str, table: str, key: str) -> None:
     """Show a row of a contract's table, or its absence, proven.
 
-    Separate the parts of a compound KEY with commas. Members can read every row, and people the rows whose key begins
-    with their own id.
+    Separate the parts of a compound KEY with commas. Members and their readers ('contract readers') can read every row,
+    and anybody else the rows whose key begins with their own id.
     """
-    from p2pledger.cli.contracts.display import with_advice
     from p2pledger.client.contracts import open_contract
-    from p2pledger.contracts.arguments import parse_value
+    from p2pledger.contracts.arguments import parse_key
 
     async def work(ledger: "LedgerClient") -> tuple[int, Any]:
         opened = await open_contract(ledger, name)
-        with with_advice(_ROW_ADVICE):
-            return await opened.row(table, parse_value(key, opened.table(table).key, connection.organisation_id))
+        return await opened.row(table, parse_key(key, opened.table(table).key, connection.organisation_id))
 
     height, value = connection.ask(connection.signer(), work)
     shown = {"row": value}
     if isinstance(value, dict) and connection.session.form == "table":
         shown = {f"row.{field}": item for field, item in value.items()}
     connection.session.show({"exists": value is not None, **shown, "proven at": height})
+
+
+@contract.command()
+@click.argument("name")
+@click.argument("source", metavar="TABLE_OR_INDEX")
+@click.argument("values", nargs=-1, metavar="[VALUE]...")
+@click.option("--limit", type=click.IntRange(1), help="Stop after this many rows. [default: all]")
+@click.option(
+    "--after", type=bytes.fromhex, metavar="POSITION", help="Continue at the position that an earlier run has printed."
+)
+@with_connection
+def rows(
+    connection: Connection, name: str, source: str, values: tuple[str, ...], limit: int | None, after: bytes | None
+) -> None:
+    """List the rows of a table, by their keys or by an index, each one proven.
+
+    The VALUEs narrow the list: they are the first parts of the table's key, or the first fields of the index. That no
+    row is left out is proven only for one list of an ordered table.
+
+    \b
+    Example:
+      p2pledger contract rows claims by_insurer "Mutual Health Insurance"
+    """
+    from p2pledger.cli.contracts.display import describe_row
+    from p2pledger.client.contracts import open_contract
+    from p2pledger.client.plurals import counted
+    from p2pledger.contracts.arguments import parse_value
+    from p2pledger.contracts.listing import filters
+    from p2pledger.network.contract_api import ROWS_MAX
+
+    async def work(ledger: "LedgerClient") -> None:
+        opened = await open_contract(ledger, name)
+        kinds = filters(opened.program, source)
+        if len(values) > len(kinds):
+            raise InvalidInput(f"{source} can be narrowed only by: {', '.join(kinds)}")
+        equal = [parse_value(*one, connection.organisation_id) for one in zip(values, kinds.values(), strict=False)]
+        position, height, shown = after, None, 0
+        while True:
+            most = ROWS_MAX if limit is None else min(ROWS_MAX, limit - shown)
+            page = await opened.page(source, *equal, after=position, limit=most, at_least=height)
+            for key, value in page.rows:
+                line = {"key": key, "row": value, "proven at": page.height}
+                shown_line = describe_row(key, value) if connection.session.form == "table" else line
+                connection.session.show_line(shown_line, ["key", "row"])
+            position, height, shown = page.next, page.height, shown + len(page.rows)
+            if position is None or shown == limit:
+                break
+        completeness = "none is left out" if page.is_complete else "a faulty node could leave rows out"
+        say(f"{counted(shown, 'row')}, each proven; {completeness}")
+        if position is not None:
+            say(f"more rows follow: continue with --after {position.hex()}")
+
+    connection.ask(connection.signer(), work)
 
 
 @contract.command()
@@ -146,8 +202,8 @@ def row(connection: Connection, name: str, table: str, key: str) -> None:
 def events(connection: Connection, name: str, start: "Cursor | None", count: int | None) -> None:
     """Follow a contract's events and changes, each one proven.
 
-    Only members can follow events. Each line starts with a position. Pass it to --from to resume later, at any node. If
-    you stopped between two events of one call, that call's events are repeated.
+    Members and their readers ('contract readers') can follow events. Each line starts with a position. Pass it to
+    --from to resume later, at any node. If you stopped between two events of one call, its events are repeated.
     """
     from p2pledger.cli.contracts.display import describe_event
     from p2pledger.client.contracts import follow_events, open_contract
@@ -161,7 +217,9 @@ def events(connection: Connection, name: str, start: "Cursor | None", count: int
         await open_contract(ledger, name)  # A misspelt name should fail instead of waiting for ever.
         begin, shown = start or Cursor(Height((await ledger.status()).height + 1), 0), 0
         async with (
-            open_feed(founding, nodes, signer, ["contract"], begin, told=say, epochs=ledger.epochs) as notices,
+            open_feed(
+                founding, nodes, signer, ["contract"], begin, told=say, epochs=ledger.epochs, contract=name
+            ) as notices,
             aclosing(follow_events(ledger, name, notices)) as followed,
         ):
             async for notice, event, fields in followed:

@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.contracts.faults import Source
     from p2pledger.health.deployed.catalogue import Deployment, Outage, Use
     from p2pledger.health.deployed.changes import Change
 
@@ -23,6 +24,9 @@ _NUMBER = click.argument("number", type=click.IntRange(1, 2**63 - 1))
 _MIB = click.IntRange(0, 2**20)
 _OUTAGE = click.Choice(["deny", "journal"])
 _OUTAGE_HELP = "Without a quorum, whether a gateway refuses, or lets a node judge by its last state and journals."
+_VERSION_TWO_NOTE = (
+    "note: this is language version 2, which needs protocol version 4, and clients of release 0.4.0 or later"
+)
 _NO_VALIDATOR = "only members that run a validator can propose and vote"
 _PROPOSE_ADVICE = {
     Code.E_ROLE: _NO_VALIDATOR,
@@ -62,6 +66,8 @@ def check(session: CommandContext, file: Path) -> None:
         for name, one in program.functions.items()
     ]
     session.show_all(rows, ["function", "kind", "steps", "limit"])
+    if program.language > 1:
+        say(_VERSION_TWO_NOTE)
 
 
 @click.command()
@@ -101,6 +107,7 @@ def propose(
     program, texts = _translate(file), tuple(sorted(map(_sentence, sentences)))
     if _deployed(connection, name) is not None:
         raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
+    _require_language(connection, program, file)
     warn_of_deployment(connection.founding(), use)
     _propose(connection, name, Deploy(use, _for_chain(connection, program), mib << 20, outage, texts))
 
@@ -114,13 +121,15 @@ def propose(
 def upgrade(connection: Connection, name: str, file: Path, mib: int | None, outage: "Outage | None") -> None:
     """Propose FILE as the next version of a contract or policy.
 
-    The new version must keep every table with its types, and may add tables. Templates cannot be upgraded.
+    The new version must keep every table and index. It may add tables and, from protocol version 4 on, fields that have
+    a default. Templates cannot be upgraded.
     """
     from p2pledger.health.deployed.changes import Deploy
 
     program, before = _translate(file), _deployed(connection, name)
     if before is None:
         raise InvalidInput(f"nothing is deployed under the name {name}; deploy it with 'contract propose'")
+    _require_language(connection, program, file)
     program, bytes_max = _for_chain(connection, program), before.bytes_max if mib is None else mib << 20
     _propose(connection, name, Deploy(before.use, program, bytes_max, outage or before.outage, before.sentences))
 
@@ -149,6 +158,7 @@ def retire(connection: Connection, name: str) -> None:
     """
     from p2pledger.health.deployed.changes import Retire
 
+    connection.ask(connection.organisation().account, lambda ledger: _warn_of_dependents(ledger, name))
     _propose(connection, name, Retire())
 
 
@@ -167,7 +177,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
     from p2pledger.cli.contracts.display import describe_change, show_source, terms
     from p2pledger.client.contracts import fetch_deployment, fetch_encoded_program, fetch_proposal
     from p2pledger.contracts.printer import to_source
-    from p2pledger.health.deployed.changes import Deploy
+    from p2pledger.health.deployed.changes import Deploy, Retire
 
     async def work(ledger: "LedgerClient") -> None:
         proposal = await fetch_proposal(ledger, number)
@@ -179,6 +189,8 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
         facts = {"proposal": number, "change": describe_change(operation), "by": proposer}
         if before is not None:
             facts["deployed now"] = f"{before.use}, version {before.version}"
+        if isinstance(operation.change, Retire):
+            await _warn_of_dependents(ledger, operation.name)
         if isinstance(operation.change, Deploy):
             warn_of_deployment(ledger.founding, operation.change.use)
             facts |= terms(operation.change)
@@ -251,9 +263,10 @@ async def _takes_literally(ledger: "LedgerClient", program: bytes) -> bool:
     return bool(implied_purposes(decode_tree(program))) and not await has_operation(ledger, Restrict)
 
 
-def _translate(file: Path) -> bytes:
-    from p2pledger.cli.contracts.words import check_words
-    from p2pledger.contracts.parser import SOURCE_LENGTH_MAX, translate
+def read_source(file: Path) -> "Source":
+    """Read an author's file. Raise InvalidInput."""
+    from p2pledger.contracts.faults import Source
+    from p2pledger.contracts.parser import SOURCE_LENGTH_MAX
     from p2pledger.primitives.text import text_of
 
     try:
@@ -263,10 +276,38 @@ def _translate(file: Path) -> bytes:
         raise InvalidInput(f"cannot read {file}: {error.strerror}") from error
     if len(data) > SOURCE_LENGTH_MAX:
         raise InvalidInput(f"{file} is larger than the limit of {SOURCE_LENGTH_MAX:,} bytes")
-    text = text_of(data, str(file), SOURCE_LENGTH_MAX)
-    program = translate(text, str(file))
-    check_words(program, text, str(file))
+    return Source(text_of(data, str(file), SOURCE_LENGTH_MAX), str(file))
+
+
+def _translate(file: Path) -> bytes:
+    from p2pledger.cli.contracts.words import check_words
+    from p2pledger.contracts.parser import translate
+
+    source = read_source(file)
+    program = translate(*source)
+    check_words(program, *source)
     return program
+
+
+def _require_language(connection: Connection, program: bytes, file: Path) -> None:
+    """Raise InvalidInput, with the line that needs it, if the chain lacks the program's language version."""
+    from p2pledger.client.contracts import newest_language
+    from p2pledger.contracts.parser import translate
+    from p2pledger.contracts.tree import decode_tree, language_of
+
+    if language_of(decode_tree(program)) > 1:
+        translate(*read_source(file), connection.ask(connection.organisation().account, newest_language))
+        say(_VERSION_TWO_NOTE)
+
+
+async def _warn_of_dependents(ledger: "LedgerClient", name: str) -> None:
+    from p2pledger.client.contracts import list_dependents
+
+    if dependents := await list_dependents(ledger, name):
+        say(
+            f"warning: {name} has tables that are read by {', '.join(dependents)}. Once it is retired, every call that "
+            "reads them faults, and every policy or template that reads them denies the access"
+        )
 
 
 def _sentence(option: str) -> tuple[str, str]:

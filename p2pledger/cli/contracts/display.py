@@ -11,6 +11,7 @@ from p2pledger.cli.common.output import CommandContext
 from p2pledger.client.members import Membership
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.contracts.arguments import format_value
 from p2pledger.execution.proposals import count_validators_of
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.deployed.changes import Close, Deploy, Retire
@@ -49,13 +50,20 @@ def show_source(session: CommandContext, facts: Mapping[str, Any], source: str) 
 
 def describe_event(event: Mapping[str, Any]) -> str:
     """Describe an event by its name and fields, in the notation of `contract call`."""
-    return " ".join([event["event"], *(f"{name}={_text(value)}" for name, value in event["fields"].items())])
+    return " ".join([event["event"], *_pairs(event["fields"])])
 
 
-def _text(value: Any) -> str:
-    if isinstance(value, tuple):
-        return ",".join(map(_text, value))
-    return value.hex() if isinstance(value, bytes) else str(value)
+def describe_row(key: Any, value: Any) -> dict[str, str]:
+    """Describe a row's key as `contract row` takes it, and its value in the notation of `contract call`."""
+    parts = tuple(key.values()) if isinstance(key, dict) else key
+    return {
+        "key": format_value(parts),
+        "row": " ".join(_pairs(value)) if isinstance(value, dict) else format_value(value),
+    }
+
+
+def _pairs(fields: Mapping[str, Any]) -> list[str]:
+    return [f"{name}={format_value(value)}" for name, value in fields.items()]
 
 
 def describe_change(operation: ContractPropose) -> str:

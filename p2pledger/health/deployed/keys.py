@@ -5,12 +5,16 @@
 | 0xC0   | name                     | Deployment                                | anybody                          |
 | 0xC1   | hash (32)                | the encoded program, which is kept always | anybody                          |
 | 0xC2   | name, 0, table, 0, key   | a row                                     | members, and the row's `owner`   |
+| 0xC2   | name, 0, other keys      | indexes and trees (`contracts/tables.py`) | members                          |
 | 0xC3   | name                     | the bytes that its rows take (8, BE)      | members                          |
 | 0xC4   | number (8, BE)           | ContractProposal                          | members                          |
 | 0xC5   | –                        | the names of the policies in force        | anybody                          |
 | 0xC8   | all, live or templates   | a sorted list of deployments' names       | anybody                          |
 | 0xC8   | `literal/`, name         | its program's hash when version 4 began   | members                          |
 | 0xC9   | –                        | the numbers of the open proposals         | members                          |
+| 0xCA   | organisation (16)        | its grants to readers (`readers.py`)      | members                          |
+
+A reader whom an organisation has let read a contract may read that contract's keys under 0xC2 and 0xC3.
 """
 
 import re
@@ -26,9 +30,10 @@ LIVE = b"\xc8live"
 TEMPLATES = b"\xc8templates"
 LITERAL = b"\xc8literal/"
 PROPOSALS = b"\xc9"
+READERS = b"\xca"
 PUBLIC = (DEPLOYMENT, PROGRAM, POLICIES, NAMES, LIVE, TEMPLATES)
 
-_OWNED_ROW = re.compile(ROW + rb"[^\0]+\0[^\0]+\0[\x92-\x94]?\xc4\x10(.{16})", re.DOTALL)
+_OWNED_ROW = re.compile(ROW + rb"[^\0]+\0\w+\0[\x92-\x94]?\xc4\x10(.{16})", re.DOTALL)
 """The contract, the table, a compound key's array header if there is one, and a MessagePack string of 16 bytes."""
 
 
@@ -55,6 +60,15 @@ def literal(name: str) -> bytes:
 
 def proposal(number: int) -> bytes:
     return PROPOSAL + number.to_bytes(8, "big")
+
+
+def readers(organisation: bytes) -> bytes:
+    return READERS + organisation
+
+
+def contract_of(key: bytes) -> str | None:
+    """Return the contract whose rows or size this key is about, or None."""
+    return key[1:].partition(b"\0")[0].decode(errors="replace") if key[:1] in (ROW, SIZE) else None
 
 
 def owner(key: bytes) -> bytes | None:

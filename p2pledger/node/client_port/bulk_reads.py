@@ -6,7 +6,8 @@ the values are still current.
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import assert_never
+from functools import partial
+from typing import TypeVar, assert_never
 
 import trio
 
@@ -15,11 +16,14 @@ from p2pledger.consensus.anchor import Anchor
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
 from p2pledger.health import queries, watched_keys
+from p2pledger.health.deployed import readers
 from p2pledger.network.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ProvenValue, ValuesReply
 from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state import tree
+
+R = TypeVar("R")
 
 VALUES_MAX = 512
 """The maximum number of state values in one reply: enough for all consents and proxies that a patient can have, plus
@@ -49,6 +53,8 @@ class BulkReadHandler:
     engine: Engine
     ledger: LedgerStore
     checkpoint: Callable[[], tuple[StateSnapshot, Anchor]]
+    now_ms: Callable[[], int] = lambda: 0
+    """Returns the time at which a reader's credentials must be valid."""
     _last: tuple[Height, Height, Anchor] | None = None
     """The cached (checkpoint, tip, anchor), so that headers are read once per block however many clients ask."""
     _registered: _Queue = field(default_factory=_Queue)
@@ -57,13 +63,17 @@ class BulkReadHandler:
 
     async def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
         """Return the requested values with their proofs. Raises Rejected(E_ROLE) or Unavailable."""
+        return await self.paced(account, partial(self._proven, account, request))
+
+    async def paced(self, account: AccountKey, read: Callable[[], R]) -> R:
+        """Perform a read that builds many proofs, in its turn and after the pause that the last one has earned."""
         is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
         queue = self._unregistered if is_stranger else self._registered
         async with queue.turn:
             await trio.sleep_until(queue.paused_until_s)
             began_s = trio.current_time()
             try:
-                return self._proven(account, request)
+                return read()
             finally:
                 queue.paused_until_s = began_s + (1 + REST) * (trio.current_time() - began_s)
 
@@ -92,7 +102,8 @@ class BulkReadHandler:
                     raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see information about pid {about}")
                 return watched_keys.of_patient(request.pid, snapshot)
             case GetValues():
-                if not all(watched_keys.may_read(account, key, state) for key in request.keys):
+                others = (key for key in request.keys if not readers.may_read_key(account, key, self.now_ms(), state))
+                if not all(watched_keys.may_read(account, key, state) for key in others):
                     raise Rejected(
                         Code.E_ROLE, "only member organisations and the people it concerns may read this state"
                     )

@@ -14,10 +14,15 @@ import trio
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor
+from p2pledger.execution.governance import ProposalMade, Voted
 from p2pledger.health import queries
+from p2pledger.health.deployed import readers
+from p2pledger.health.deployed.calls import ContractEmitted
+from p2pledger.health.deployed.changes import ContractChanged
 from p2pledger.health.event_topics import Topic, person_of, topics_of
 from p2pledger.health.event_versions import event_for, events_for
 from p2pledger.health.registry import decode_event
+from p2pledger.network.contract_api import FollowContract
 from p2pledger.network.feed_api import START_AHEAD_MAX, Cursor, FeedItem, FeedReply, Subscribe
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
@@ -45,6 +50,7 @@ class _FeedEvent:
     data: bytes
     topics: frozenset[Topic]
     person: Bytes16 | None
+    contract: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +61,7 @@ class _Entry:
     told: tuple[_FeedEvent, ...]
     persons: frozenset[Bytes16 | None]
     """Everybody that the transaction's events are about, including events that the feed does not report."""
+    is_only_about_contracts: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +71,16 @@ class _Reader:
     topics: frozenset[Topic]
     person: Bytes16 | None
     version: int
+    contract: str | None = None
+    sees_only_contracts: bool = False
 
-    def wants(self, told: _FeedEvent) -> bool:
+    def wants(self, entry: _Entry) -> bool:
+        """Tell whether to send a transaction. A contract's events are proven only together with all others in it."""
+        return any(map(self._wants, entry.told)) and (entry.is_only_about_contracts or not self.sees_only_contracts)
+
+    def _wants(self, told: _FeedEvent) -> bool:
         is_asked = not told.topics.isdisjoint(self.topics) and self.person in (None, told.person)
-        return is_asked and event_for(self.version, told.data) is not None
+        return is_asked and self.contract in (None, told.contract) and event_for(self.version, told.data) is not None
 
 
 class History(Protocol):
@@ -104,6 +117,8 @@ class Feed:
     demand: Callable[[Height], None] = lambda _: None
     """Raises Rejected for a block whose receipts this node no longer has."""
     quiet_s: float = QUIET_S
+    now_ms: Callable[[], int] = lambda: 0
+    """Returns the time at which a reader's credentials must be valid."""
     _digests: dict[Height, Sequence[_Entry]] = field(default_factory=dict)
     _digesting: trio.Lock = field(default_factory=trio.Lock)
 
@@ -123,7 +138,7 @@ class Feed:
         place = max(place, Cursor(self.first, 0), key=lambda one: (one.height, one.index))
         deadline, looked_through = trio.current_time() + self.quiet_s, 0
         while True:
-            reader = _Reader(frozenset(request.topics), self._about(account, request), version)
+            reader = self._reader(account, request, version)
             if place.height > self._tip():
                 if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
@@ -151,6 +166,17 @@ class Feed:
     def _tip(self) -> Height:
         """Return the last height that is both executed and durable here."""
         return min(self.history.executed, self.tip())
+
+    def _reader(self, account: AccountKey, request: Subscribe, version: int) -> _Reader:
+        """Return what to send to a subscriber. Raises Rejected(E_ROLE)."""
+        state, topics = self.history.state, frozenset(request.topics)
+        contract = request.contract if isinstance(request, FollowContract) else None
+        is_staff = queries.role_of(account, state) not in ("organisation", "patient", queries.STRANGER)
+        if not is_staff or topics != {"contract"} or request.pid is not None:
+            return _Reader(topics, self._about(account, request), version, contract)
+        if not readers.may_read(account, contract, self.now_ms(), state):
+            raise Rejected(Code.E_ROLE, readers.ADVICE)
+        return _Reader(topics, None, version, contract, sees_only_contracts=True)
 
     def _about(self, account: AccountKey, request: Subscribe) -> Bytes16 | None:
         """Return the person whose events to report, or None for everybody. Raises Rejected(E_ROLE)."""
@@ -211,7 +237,7 @@ class Feed:
 
 
 def _matching(entries: Sequence[_Entry], index: int, reader: _Reader) -> list[_Entry]:
-    return [entry for entry in entries if entry.executed.receipt.index >= index and any(map(reader.wants, entry.told))]
+    return [entry for entry in entries if entry.executed.receipt.index >= index and reader.wants(entry)]
 
 
 def _entry(executed: Executed) -> _Entry | None:
@@ -219,6 +245,7 @@ def _entry(executed: Executed) -> _Entry | None:
         return None  # its personal data was pruned
     told: list[_FeedEvent] = []
     persons: set[Bytes16 | None] = set()
+    about_contracts = 0
     for data in executed.events:
         try:
             event = decode_event(data)
@@ -227,6 +254,8 @@ def _entry(executed: Executed) -> _Entry | None:
             continue
         person, topics = person_of(event), topics_of(event)
         persons.add(person)
+        about_contracts += isinstance(event, ContractEmitted | ContractChanged | ProposalMade | Voted)
         if topics:
-            told.append(_FeedEvent(data, topics, person))
-    return _Entry(executed, tuple(told), frozenset(persons)) if told else None
+            contract = event.name if isinstance(event, ContractEmitted | ContractChanged) else None
+            told.append(_FeedEvent(data, topics, person, contract))
+    return _Entry(executed, tuple(told), frozenset(persons), about_contracts == len(executed.events)) if told else None

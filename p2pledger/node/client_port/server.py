@@ -1,17 +1,21 @@
 """Answer the health application's requests on the client port: access logs, consents, key shares and the event feed."""
 
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.health import queries, state_keys
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.consent import proxy_consents, proxy_limits
+from p2pledger.health.deployed import keys as deployed_keys
+from p2pledger.health.deployed import readers
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
 from p2pledger.network import (
     api,
     bulk_read_api,
+    contract_api,
     dry_run_api,
     lease_api,
     lines_api,
@@ -24,6 +28,7 @@ from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.node.client_port.appointments import appointments
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
+from p2pledger.node.client_port.contract_rows import page_of_rows
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
@@ -55,7 +60,7 @@ class Server(LedgerServer):
     """The maximum total size of the access log entries in one reply, in bytes."""
 
     def __post_init__(self) -> None:
-        self.affairs = BulkReadHandler(self.engine, self.ledger, self._checkpoint)
+        self.affairs = BulkReadHandler(self.engine, self.ledger, self._checkpoint, self._latest_ms)
         receipts = self.receipts
         first = Height(self.engine.executor.genesis + 1)
         self.feed = Feed(
@@ -66,6 +71,7 @@ class Server(LedgerServer):
             receipts.next_block,
             first,
             receipts.old_blocks.demand,
+            now_ms=self._latest_ms,
         )
         self.released = ReleasedClients(self.engine, self.handle)
         self.subscribers = ReleasedSubscribers(self.feed, self.engine.charters)
@@ -79,6 +85,10 @@ class Server(LedgerServer):
 
     def _now_ms(self) -> int:
         return self.releasing.now().wall_ms
+
+    def _latest_ms(self) -> int:
+        """Return the last block's time or the clock's, whichever is later. An idle chain's time can be an hour old."""
+        return max(self.engine.executor.last.time_ms, self.receipts.now().wall_ms)
 
     def _is_cut_off(self) -> bool:
         return any(one.kind == ProblemKind.QUORUM_MISSING for one in self.reports.own.watch.troubles)
@@ -113,6 +123,9 @@ class Server(LedgerServer):
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
                 await self.receipts.seal_state()
                 return await self.affairs.answer(session.account, request)
+            case contract_api.GetRows():
+                await self.receipts.seal_state()
+                return await self.affairs.paced(session.account, lambda: self._rows(session, request))
             case api.GetLog():
                 await self.receipts.seal_state()
                 return self._log(session, request)
@@ -162,7 +175,7 @@ class Server(LedgerServer):
                     )
                 return await self.releasing.foresee(request)
             case dry_run_api.CheckPolicies():
-                time_ms = max(self.engine.executor.last.time_ms, self.receipts.now().wall_ms)
+                time_ms = self._latest_ms()
                 return await check_policies(session.account, request, lambda: self.engine.executor.state, time_ms)
             case TraceCommits():
                 return self._trace(session, request)
@@ -264,8 +277,15 @@ class Server(LedgerServer):
             and not proxy_limits.is_limited_key(key[1:], session.account, time_ms, state)
         ):
             return  # This adds proxies. A proof cannot leave out the conditions that a limited one may not see.
-        if not queries.may_read_state(session.account, key, state):
+        if queries.may_read_state(session.account, key, state):
+            return
+        if (contract := deployed_keys.contract_of(key)) is None:
             raise Rejected(Code.E_ROLE, "only member organisations and the people it concerns may read this state")
+        if not readers.may_read(session.account, contract, self._latest_ms(), state):
+            raise Rejected(Code.E_ROLE, readers.ADVICE)
+
+    def _rows(self, session: Session, request: contract_api.GetRows) -> api.Reply:
+        return page_of_rows(request, self.engine.executor.state, partial(self._demand_state, session), self._checkpoint)
 
     def _log(self, session: Session, request: api.GetLog) -> api.Reply:
         self._demand_right(session, request.pid)

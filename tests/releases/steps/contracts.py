@@ -6,6 +6,7 @@ from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.deployed.changes import Change, Deploy, Retire
 from p2pledger.health.deployed.proposals import ContractAgree, ContractPropose, open_numbers
+from p2pledger.health.deployed.readers import ContractReadersSet, OneReader, ReaderGroup
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
@@ -45,3 +46,17 @@ def adopt_and_retire_a_policy(chain: Chain) -> None:
     doctor, ann = chain.people["doctor"], chain.people["ann"]
     assert chain.ask(doctor, ann.did, labels=[id16("sensitive")]).decision == Code.E_POLICY
     _deploy(chain, "two-physicians", Retire())
+
+
+def use_the_second_language(chain: Chain) -> None:
+    """Deploy a program that released clients cannot check, and put its event into the feed that they follow."""
+    _deploy(chain, "organs", Deploy("contract", translate(AUTHORISATIONS.with_name("organs.py").read_text()), 2**20))
+    digest = catalogue.deployment_of("organs", chain.state).program
+    steps = catalogue.program_of(digest, chain.state).functions["add"].steps
+    chain.run(chain.city.account, ContractCall("organs", digest, "add", steps, encode((id16("candidate"), "AB", 2))))
+
+
+def let_staff_read(chain: Chain) -> None:
+    chain.run(chain.city.account, ContractReadersSet(ReaderGroup(None, "clerk"), "organs", True))
+    chain.run(chain.city.account, ContractReadersSet(OneReader(chain.people["doctor"].did), None, True))
+    chain.run(chain.city.account, ContractReadersSet(ReaderGroup(None, "clerk"), "organs", False))

@@ -59,7 +59,7 @@ class Chain(World):
         """Call an action, and return the receipt's code or the contract's own reason."""
         operation = self.operation(name, action, *arguments)
         effects = self.run(self.signed(sender, operation))
-        assert not effects.alarms
+        assert not effects.alarms, effects.alarms
         code = effects.receipts[0].receipt.code
         reasons = catalogue.program_of(operation.program, self.state).reasons
         return Code(code) if code < Code.E_CONTRACT else reasons[code - Code.E_CONTRACT]

@@ -1,0 +1,104 @@
+"""An organisation lets its own services and staff read contracts, and nobody else."""
+
+import pytest
+
+from p2pledger.health.deployed import keys, readers
+from p2pledger.health.deployed.readers import ContractReadersSet, OneReader, ReaderGrant, ReaderGroup
+from p2pledger.health.identity.credentials import CredentialRevoke
+from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code
+from p2pledger.rules import four
+from tests.unit.execution.ledger import id16, key
+from tests.unit.health.deployed_world import EXPENSIVE, Chain
+from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, TAL
+
+PEOPLE = ("doctor", "billing", "monitor", "patient", "stranger")
+THE_DOCTOR = OneReader(id16("doctor"))
+
+
+def staffed(rules):
+    chain = Chain(rules=rules)
+    chain.deploy("a", EXPENSIVE)
+    for name in ("billing", "monitor"):
+        chain.register(name, "service", TAL, "Tal")
+    assert chain.credential("billing", TAL, role="claims") == Code.OK
+    return chain
+
+
+@pytest.fixture
+def chain():
+    return staffed(4)
+
+
+def who_reads(chain, contract="a", time_ms=None):
+    now_ms = time_ms or chain.now_ms
+    return {name for name in PEOPLE if readers.may_read(key(name).public, contract, now_ms, chain.state)}
+
+
+def test_a_new_chain_begins_with_claims_services_and_an_upgraded_one_with_nobody(chain):
+    assert who_reads(chain) == {"billing"}
+    assert chain.submit(TAL, ContractReadersSet(ReaderGroup("service", "claims"), None, False)) == Code.OK
+    assert who_reads(chain) == set()
+    older = staffed(3)
+    assert who_reads(older) == set()
+    assert not [one for one in four.RULES.opening_writes(older.state) if one.startswith(keys.READERS)]
+
+
+@pytest.mark.parametrize(
+    ("whom", "more"),
+    [
+        (THE_DOCTOR, {"doctor"}),
+        (ReaderGroup("service", None), {"monitor"}),
+        (ReaderGroup(None, "physician"), {"doctor"}),
+        (ReaderGroup("service", "physician"), set()),
+    ],
+)
+def test_a_grant_covers_its_readers_and_its_contract_until_it_is_withdrawn(chain, whom, more):
+    assert chain.submit(TAL, ContractReadersSet(whom, "a", True)) == Code.OK
+    assert (who_reads(chain), who_reads(chain, "b"), who_reads(chain, None)) == (
+        {"billing"} | more,
+        {"billing"},
+        {"billing"},
+    )
+    assert chain.submit(TAL, ContractReadersSet(whom, "a", False)) == Code.OK
+    assert who_reads(chain) == {"billing"}
+
+
+def test_a_grant_does_not_reach_another_members_staff(chain):
+    assert chain.submit(BERG, ContractReadersSet(ReaderGroup(None, "physician"), None, True)) == Code.OK
+    assert who_reads(chain) == {"billing"}
+
+
+def test_reading_ends_with_the_role_and_with_suspension(chain):
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, None, True)) == Code.OK
+    assert who_reads(chain, time_ms=FOREVER_MS) == {"doctor"}
+    assert chain.submit(TAL, CredentialRevoke(id16("billing"), "claims"), IdentitySuspend(id16("doctor"))) == Code.OK
+    assert who_reads(chain) == set()
+
+
+@pytest.mark.parametrize(
+    ("sender", "operation", "code"),
+    [
+        (DOCTOR, ContractReadersSet(THE_DOCTOR, None, True), Code.E_ROLE),
+        (BERG, ContractReadersSet(THE_DOCTOR, None, True), Code.E_ROLE),
+        (BERG, ContractReadersSet(OneReader(PID), None, True), Code.E_ROLE),
+        (TAL, ContractReadersSet(ReaderGroup(None, None), None, True), Code.E_FORMAT),
+        (TAL, ContractReadersSet(OneReader(id16("nobody")), None, True), Code.E_NOT_FOUND),
+        (TAL, ContractReadersSet(THE_DOCTOR, "misspelt", True), Code.E_NOT_FOUND),
+        (TAL, ContractReadersSet(ReaderGroup("service", "claims"), "a", False), Code.E_NOT_FOUND),
+        (TAL, ContractReadersSet(ReaderGroup("service", "claims"), None, True), Code.E_DUP),
+    ],
+)
+def test_an_impossible_grant_is_refused(chain, sender, operation, code):
+    assert chain.submit(sender, operation) == code
+
+
+def test_the_most_grants_fit_in_a_state_value_and_one_more_is_refused(chain, monkeypatch):
+    longest = max(
+        len(encode(ReaderGrant(whom, "a" * 32))) for whom in (THE_DOCTOR, ReaderGroup("practitioner", "pharmacist"))
+    )
+    assert 3 + readers.GRANTS_MAX * longest <= limits.STATE_VALUE_BYTES_MAX
+    monkeypatch.setattr(readers, "GRANTS_MAX", 1)
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, None, True)) == Code.E_QUOTA
