@@ -12,7 +12,7 @@ from docs.generate.markdown import code, one_line, paragraphs, table
 
 _MODULES = (
     *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
-    *("client.contracts", "contracts.testing"),
+    *("client.contracts", "client.rows", "contracts.testing", "contracts.faults"),
     *("wallet.keyring", "wallet.consents", "wallet.consent_client", "wallet.consent_entries", "wallet.consent_effects"),
     *("records.reader", "records.chart_index", "records.vault"),
     *("custodian.ingest.seal", "custodian.ingest.commit"),

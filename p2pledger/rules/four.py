@@ -27,11 +27,8 @@ class FourthApplication(three.ThirdApplication):
     """The application for protocol version 4."""
 
     def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
-        """Return the initial state of a chain that enforces restrictions from its first block.
-
-        Its founders also get a first grant to readers of contracts, which an upgraded chain's members do not.
-        """
-        return {**super().genesis_writes(founding), **granting.OPENING_WRITES, **readers.founding_writes(founding)}
+        """Return the initial state of a chain that enforces restrictions from its first block."""
+        return {**super().genesis_writes(founding), **granting.OPENING_WRITES}
 
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""

@@ -54,6 +54,12 @@ def check(call: Call, rank: int) -> None:
     entry = queue[Place(call.caller, rank)]
     require("nurse" not in call.roles or limits[entry.parity] > 0, "closed")
 """
+POLICY = """class Flagged(NamedTuple): patient: Id
+@action
+def flag(call: Call, patient: Id) -> None: emit(Flagged(patient))
+@holds
+def judge(access: Access) -> None: return
+"""
 OWNER = b"o" * 16
 RANKS = range(-10, 30)
 
@@ -187,16 +193,21 @@ def test_a_reader_gets_the_rows_events_and_faults_of_its_contract_until_the_gran
     live([home], WALL_START_MS, story)
 
 
-def test_a_reader_gets_no_transaction_that_is_also_about_people(tmp_path):
+def test_a_reader_of_all_contracts_gets_no_event_about_people_and_none_of_a_policy(tmp_path):
     north, south = founded(tmp_path, ["North", "South"])
 
     async def story(running, ledger):
         service, member = await joined(running, north, 1, "service"), ledger.as_account(north.office().account)
         await deploy(ledger)
         await member.submit(CastVote(1, True), CredentialIssue(service.did, "claims", bytes(32), 0, 2**50))
+        await contracts.propose(ledger, "vip", Deploy("policy", translate(POLICY), 0))
+        await member.submit(CastVote(2, True))
+        await (await open_contract(ledger, "vip")).call("flag", OWNER)
         await (await filled(ledger)).call("take", OWNER)
-        async with followed(running, service, None) as events:
-            assert (await anext(events))[1:] == ("Taken", {"rank": -10})
+        transport = MemoryTransport(running.network, "feed")
+        nodes = [Node("North", 7421, north.node)]
+        async with open_feed(north.founding, nodes, service.signing, ["contract"], transport=transport) as feed:
+            assert (await anext(feed)).event.row == "Taken"
 
     live([north, south], WALL_START_MS, story)
 

@@ -208,6 +208,7 @@ def events(connection: Connection, name: str, start: "Cursor | None", count: int
     from p2pledger.cli.contracts.display import describe_event
     from p2pledger.client.contracts import follow_events, open_contract
     from p2pledger.client.feed import open_feed
+    from p2pledger.health.deployed import keys
     from p2pledger.network.feed_api import Cursor
     from p2pledger.primitives.ids import Height
 
@@ -215,6 +216,7 @@ def events(connection: Connection, name: str, start: "Cursor | None", count: int
 
     async def work(ledger: "LedgerClient") -> None:
         await open_contract(ledger, name)  # A misspelt name should fail instead of waiting for ever.
+        await ledger.current(keys.size(name))  # So should a key that may read other contracts, but not this one.
         begin, shown = start or Cursor(Height((await ledger.status()).height + 1), 0), 0
         async with (
             open_feed(

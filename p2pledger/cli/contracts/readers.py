@@ -35,7 +35,9 @@ def _with_grant_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option("--identity", type=Hex(16), help="The id of one service or staff member."),
         click.option("--kind", type=click.Choice(kinds), help="All your identities of this kind."),
         click.option("--role", type=click.Choice(get_args(Role)), help="All your identities that hold this role."),
-        click.option("--contract", "name", help="The contract to read. [default: all, including future ones]"),
+        click.option(
+            "--contract", "name", help="The contract, policy or template. [default: all contracts, and no others]"
+        ),
     )
     for option in reversed(options):
         command = option(command)

@@ -6,7 +6,6 @@ member's staff. Nodes apply the grants when they answer clients; no contract dep
 
 from typing import Literal, TypeAlias
 
-from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health.deployed import calls, catalogue, keys
 from p2pledger.health.deployed.catalogue import Name
@@ -16,7 +15,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode_cached, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import AccountKey, Bytes16
-from p2pledger.state.view import StateView, Writes
+from p2pledger.state.view import StateView
 
 GRANTS_MAX = 1_024
 """The most grants of one organisation, which must fit in a state value. One grant can cover a whole role."""
@@ -59,7 +58,7 @@ class ContractReadersSet(Record, frozen=True, tag=115):
 
     readers: Readers
     contract: Name | None
-    """None stands for all contracts, policies and templates, including future ones."""
+    """None stands for all contracts, including future ones, but not for policies and templates."""
     may_read: bool
 
 
@@ -73,25 +72,23 @@ class ContractReadersChanged(Record, frozen=True, tag=115):
 
 
 class ReaderGrant(Record, frozen=True):
-    """Who may read which contract. None stands for all of them."""
+    """Who may read which contract. None stands for all but policies and templates, whose rows are about patients."""
 
     readers: Readers
     contract: Name | None
 
 
-FOUNDING_GRANT = ReaderGrant(ReaderGroup("service", "claims"), None)
-"""The grant with which the founders of a new chain begin, so that their billing systems can read what they call."""
+DEFAULT_GRANT = ReaderGrant(ReaderGroup("service", "claims"), None)
+"""The grant that an organisation has until it withdraws it, and the only one before protocol version 4.
+
+It needs no operation, so it is narrow: the organisation must have registered a service and given it the role `claims`.
+"""
 _GRANTS: Shape[tuple[ReaderGrant, ...]] = Shape(tuple[ReaderGrant, ...])
 
 
 def decode_grants(data: bytes | None) -> tuple[ReaderGrant, ...]:
     """Decode the state value at `keys.readers`."""
-    return () if data is None else decode_cached(_GRANTS, data, limits.STATE_VALUE_BYTES_MAX)
-
-
-def founding_writes(founding: VerifiedGenesis) -> Writes:
-    """Return the founders' first grants. An upgrade or a recovery of a chain grants nothing."""
-    return {keys.readers(card.organisation): encode([FOUNDING_GRANT]) for card in founding.genesis.cards}
+    return (DEFAULT_GRANT,) if data is None else decode_cached(_GRANTS, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def set_readers(operation: ContractReadersSet, call: Call, state: StateView) -> Outcome:
@@ -109,7 +106,7 @@ def set_readers(operation: ContractReadersSet, call: Call, state: StateView) -> 
     else:
         raise Refused(Code.E_NOT_FOUND)
     event = ContractReadersChanged(organisation.id, operation.readers, operation.contract, operation.may_read)
-    return Outcome({key: encode(grants) if grants else None}, [encode(event)])
+    return Outcome({key: encode(grants)}, [encode(event)])
 
 
 def _check_new(grant: ReaderGrant, grants: list[ReaderGrant], organisation: bytes, state: StateView) -> None:
@@ -136,7 +133,11 @@ def may_read(account: AccountKey, contract: str | None, time_ms: int, state: Sta
         return False
     roles = calls.roles_of(person.did, time_ms, state)
     grants = decode_grants(state.get(keys.readers(person.organisation)))
-    return any(one.contract in (None, contract) and _includes(one.readers, person, roles) for one in grants)
+    granted = {one.contract for one in grants if _includes(one.readers, person, roles)}
+    if contract in granted:
+        return True
+    deployment = None if contract is None else catalogue.deployment_of(contract, state)
+    return None in granted and deployment is not None and deployment.use == "contract"
 
 
 def may_read_key(account: AccountKey, key: bytes, time_ms: int, state: StateView) -> bool:

@@ -7,6 +7,7 @@ height are decoded once for all subscribers.
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cache, partial
 from typing import Protocol
 
 import trio
@@ -72,11 +73,16 @@ class _Reader:
     person: Bytes16 | None
     version: int
     contract: str | None = None
-    sees_only_contracts: bool = False
+    may_read: Callable[[str | None], bool] | None = None
+    """For a reader of contracts, who may see nothing else: tells whether it may read the one with this name."""
 
     def wants(self, entry: _Entry) -> bool:
         """Tell whether to send a transaction. A contract's events are proven only together with all others in it."""
-        return any(map(self._wants, entry.told)) and (entry.is_only_about_contracts or not self.sees_only_contracts)
+        if not any(map(self._wants, entry.told)):
+            return False
+        if self.may_read is None:
+            return True
+        return entry.is_only_about_contracts and all(self.may_read(told.contract) for told in entry.told)
 
     def _wants(self, told: _FeedEvent) -> bool:
         is_asked = not told.topics.isdisjoint(self.topics) and self.person in (None, told.person)
@@ -174,9 +180,10 @@ class Feed:
         is_staff = queries.role_of(account, state) not in ("organisation", "patient", queries.STRANGER)
         if not is_staff or topics != {"contract"} or request.pid is not None:
             return _Reader(topics, self._about(account, request), version, contract)
-        if not readers.may_read(account, contract, self.now_ms(), state):
+        may_read = cache(partial(readers.may_read, account, time_ms=self.now_ms(), state=state))
+        if not may_read(contract):
             raise Rejected(Code.E_ROLE, readers.ADVICE)
-        return _Reader(topics, None, version, contract, sees_only_contracts=True)
+        return _Reader(topics, None, version, contract, may_read)
 
     def _about(self, account: AccountKey, request: Subscribe) -> Bytes16 | None:
         """Return the person whose events to report, or None for everybody. Raises Rejected(E_ROLE)."""

@@ -124,8 +124,7 @@ class Server(LedgerServer):
                 await self.receipts.seal_state()
                 return await self.affairs.answer(session.account, request)
             case contract_api.GetRows():
-                await self.receipts.seal_state()
-                return await self.affairs.paced(session.account, lambda: self._rows(session, request))
+                return await self._rows(session, request)
             case api.GetLog():
                 await self.receipts.seal_state()
                 return self._log(session, request)
@@ -167,13 +166,7 @@ class Server(LedgerServer):
             case lease_api.WatchLeases() | lease_api.GetLeases():
                 return await self.leases.answer(session.account, request)
             case dry_run_api.Foresee():
-                if not self._is_member(session):
-                    raise Rejected(
-                        Code.E_ROLE,
-                        f"key {session.account.hex()} does not belong to a member; only members may preview "
-                        "decisions, readers must request access",
-                    )
-                return await self.releasing.foresee(request)
+                return await self._foresee(session, request)
             case dry_run_api.CheckPolicies():
                 time_ms = self._latest_ms()
                 return await check_policies(session.account, request, lambda: self.engine.executor.state, time_ms)
@@ -187,6 +180,15 @@ class Server(LedgerServer):
                 return self._pack_contents(session, request)
             case _:
                 return await super().handle(session, request)
+
+    async def _foresee(self, session: Session, request: dry_run_api.Foresee) -> api.Reply:
+        if not self._is_member(session):
+            raise Rejected(
+                Code.E_ROLE,
+                f"key {session.account.hex()} does not belong to a member; only members may preview "
+                "decisions, readers must request access",
+            )
+        return await self.releasing.foresee(request)
 
     def _trace(self, session: Session, request: TraceCommits) -> TraceReply:
         if self.role_of(session.account) != queries.STRANGER:  # Strangers must not be able to fill the collector.
@@ -284,8 +286,12 @@ class Server(LedgerServer):
         if not readers.may_read(session.account, contract, self._latest_ms(), state):
             raise Rejected(Code.E_ROLE, readers.ADVICE)
 
-    def _rows(self, session: Session, request: contract_api.GetRows) -> api.Reply:
-        return page_of_rows(request, self.engine.executor.state, partial(self._demand_state, session), self._checkpoint)
+    async def _rows(self, session: Session, request: contract_api.GetRows) -> api.Reply:
+        await self.receipts.seal_state()
+        demand = partial(self._demand_state, session)
+        return await self.affairs.paced(
+            session.account, lambda: page_of_rows(request, self.engine.executor.state, demand, self._checkpoint)
+        )
 
     def _log(self, session: Session, request: api.GetLog) -> api.Reply:
         self._demand_right(session, request.pid)

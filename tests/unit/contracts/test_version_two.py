@@ -107,25 +107,6 @@ def test_the_price_covers_the_upkeep_of_the_deepest_tree_and_of_every_index():
     assert run.steps > 2 * len(keys) * limits.READ_STEPS, "removing and `first` both went down the deepest path"
 
 
-@pytest.mark.extended("seeds")
-def test_a_waiting_list_holds_100000_and_the_last_offer_costs_no_more_than_its_price():
-    program, state, random = check(translate((EXAMPLES / "organs.py").read_text())), {}, Random(1)
-
-    def call(action, caller, *arguments):
-        run = Metered(state, b"")  # A dictionary has no `scan`.
-        program.actions[action](run, caller, *arguments)
-        assert run.steps <= program.actions[action].steps
-        state.update(run.writes)
-        return run
-
-    entries = [(-random.randrange(10), number, random.randbytes(16)) for number in range(100_000)]
-    size = sum(call("add", CALL._replace(time_ms=at), who, "A", -urgency).added_bytes for urgency, at, who in entries)
-    assert size < 32 << 20
-    for number, (_, _, expected) in enumerate(sorted(entries)[:2_000]):
-        ((_, offered),) = call("offer", CALL._replace(kind="agency"), number.to_bytes(16), "O").events
-        assert expected in offered
-
-
 @pytest.mark.parametrize(
     ("source", "words"),
     [

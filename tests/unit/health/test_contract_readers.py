@@ -2,14 +2,13 @@
 
 import pytest
 
-from p2pledger.health.deployed import keys, readers
+from p2pledger.health.deployed import readers
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader, ReaderGrant, ReaderGroup
 from p2pledger.health.identity.credentials import CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import four
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.deployed_world import EXPENSIVE, Chain
 from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, TAL
@@ -20,7 +19,8 @@ THE_DOCTOR = OneReader(id16("doctor"))
 
 def staffed(rules):
     chain = Chain(rules=rules)
-    chain.deploy("a", EXPENSIVE)
+    for name in "ab":
+        chain.deploy(name, EXPENSIVE)
     for name in ("billing", "monitor"):
         chain.register(name, "service", TAL, "Tal")
     assert chain.credential("billing", TAL, role="claims") == Code.OK
@@ -37,13 +37,17 @@ def who_reads(chain, contract="a", time_ms=None):
     return {name for name in PEOPLE if readers.may_read(key(name).public, contract, now_ms, chain.state)}
 
 
-def test_a_new_chain_begins_with_claims_services_and_an_upgraded_one_with_nobody(chain):
-    assert who_reads(chain) == {"billing"}
+def test_only_claims_services_read_by_default_until_that_is_withdrawn(chain):
+    assert who_reads(chain) == who_reads(staffed(3)) == {"billing"}
     assert chain.submit(TAL, ContractReadersSet(ReaderGroup("service", "claims"), None, False)) == Code.OK
     assert who_reads(chain) == set()
-    older = staffed(3)
-    assert who_reads(older) == set()
-    assert not [one for one in four.RULES.opening_writes(older.state) if one.startswith(keys.READERS)]
+
+
+def test_a_policys_rows_need_a_grant_that_names_it(chain):
+    chain.deploy("vip", "@holds\ndef f(access: Access) -> None: return", "policy")
+    assert who_reads(chain, "vip") == who_reads(chain, "undeployed") == set()
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, "vip", True)) == Code.OK
+    assert who_reads(chain, "vip") == {"doctor"}
 
 
 @pytest.mark.parametrize(
