@@ -54,6 +54,7 @@ READING = (
     Command("City", "audit log --pid {paper}", "E_OBJECTION", since="0.3.0"),
     Command("City", "patient show {paper}", "objection", since="0.3.0"),
     Command("City", "contract list", "authorisations", since="0.3.0"),
+    Command("City", "contract events authorisations --from 1:0 --count 2", "Asked", since="0.3.0"),
     Command("City", "contract show authorisations", "def ask", since="0.3.0"),
     Command("City", "chain paper-consents status", since="0.3.0"),
     Command("City", "chain tree-depth status", "depth", since="0.3.0"),

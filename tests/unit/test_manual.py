@@ -22,7 +22,8 @@ PAGES = [
     ROOT / "web" / "README.md",
     *(path for folder in FOLDERS for path in sorted(ROOT.glob(f"{folder}/**/*.md"))),
 ]
-LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
+LINK = re.compile(r"\]\((?!https?:|\w+=)([^)#\s]*)(?:#([^)\s]+))?\)")
+"""`Table[K, V](public=True)` is code, not a link."""
 SHELL_BLOCK = re.compile(r"^ *```(?:sh|bash|shell|console)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 CITED = re.compile(r"\b(?:docs|configs)/[\w/-]+\.(?:md|toml|yml|json)\b")
 
