@@ -154,7 +154,8 @@ class Access(Labelling):
     def may_see_directory(self, caller: Caller, record: Record) -> Verdict:
         """A labelled record is seen only with a visible one that refers to it. Staff see all others of our own."""
         if not self.is_labelled(record) and record.site == OURS:
-            return EITHER if caller.is_patient else YES
+            may_be_refused = caller.purpose == "BTG" and self.purpose(caller) is None
+            return EITHER if caller.is_patient or may_be_refused else YES
         return max((self.may_see(caller, one) for one in self.referrers(record)), default=NO)
 
     def may_see_file(self, caller: Caller, file: Record) -> Verdict:
