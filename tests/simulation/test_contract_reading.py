@@ -15,7 +15,7 @@ from p2pledger.contracts.faults import Source
 from p2pledger.contracts.listing import Listing
 from p2pledger.contracts.parser import translate
 from p2pledger.execution.governance import CastVote
-from p2pledger.health.deployed.changes import Deploy
+from p2pledger.health.deployed.changes import Deploy, Retire
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader
 from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.network.contract_api import GetRows, RowsReply
@@ -146,6 +146,8 @@ def test_pages_are_proven_and_a_page_of_an_ordered_list_is_complete(tmp_path):
         request, odd = await forgeries("by_parity", 1)
         with pytest.raises(ProofError, match="not in the listing"):
             check_page(ledger.epochs.charters, request, Listing(contract.program, "by_parity", [0]), 0, odd)
+        await contracts.propose(ledger, "queue", Retire())
+        assert await ranks(contract, "queue", OWNER) == [*RANKS]
 
     live(founded(tmp_path, ["North"]), WALL_START_MS, story)
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from p2pledger.consensus.anchor import Anchor
+from p2pledger.contracts.checker import check
 from p2pledger.contracts.listing import Listing
 from p2pledger.engine.ports import StateSnapshot
 from p2pledger.health.deployed import catalogue, keys
@@ -70,9 +71,13 @@ def _listing(request: GetRows, state: StateView) -> Listing:
     deployment = catalogue.deployment_of(request.contract, state)
     if deployment is None:
         raise Rejected(Code.E_NOT_FOUND, f"nothing is deployed under the name {request.contract}")
+    if deployment.status == "retired":  # Not cached, or listings could evict the programs that are in use.
+        program = check(state.get(keys.program(deployment.program)) or b"")
+    else:
+        program = catalogue.program_of(deployment.program, state)
     try:
         equal = decode(tuple[Any, ...], request.equal, limits.STATE_KEY_BYTES_MAX)
-        listing = Listing(catalogue.program_of(deployment.program, state), request.source, equal)
+        listing = Listing(program, request.source, equal)
         listing.require_position(request.after)
     except InvalidInput as error:
         raise Rejected(Code.E_FORMAT, str(error)[:DETAIL_CHARS_MAX]) from error
