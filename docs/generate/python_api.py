@@ -18,7 +18,7 @@ _MODULES = (
     *("custodian.ingest.seal", "custodian.ingest.commit"),
     "primitives.errors",
     *("execution.contract", "sim.workload", "sim.campaign", "sim.plan", "sim.strategies"),
-    *("sim.history", "sim.script", "sim.failure", "sim.shrink"),
+    *("sim.history", "sim.script", "sim.failure", "sim.shrink", "sim.contracts", "sim.people"),
 )
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 

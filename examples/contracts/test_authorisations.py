@@ -47,7 +47,8 @@ class Billing(ContractWorkload):
     """Member 0 asks and bills, and member 1 grants. The calls repeat, and reach the chain in any order."""
 
     def __init__(self, source: str = SOURCE) -> None:
-        super().__init__(source)
+        # A call can overtake the `ask` of its case, and the contract reads `cases[case]` without testing for it.
+        super().__init__(source, expected_faults={"grant": "there is no such row", "claim": "there is no such row"})
 
     def calls(self, random: Random, round_: int) -> Iterator[tuple[int, ContractCall]]:
         """Work on one of three cases."""

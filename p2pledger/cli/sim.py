@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from p2pledger.sim.failure import Failure
     from p2pledger.sim.plan import Plan
     from p2pledger.sim.runs import Kind, Tally
+    from p2pledger.sim.workload import CallCounts
     from p2pledger.sim.world import World
 
 GROUPS = {
@@ -143,7 +144,7 @@ def run(
     report: Path | None,
     out: Path,
 ) -> None:
-    """Run many seeds, and show which situations they reached.
+    """Run many seeds, and count the situations and the contract calls in them.
 
     Exits with status 1 if a seed violates an invariant, and saves the first such seed. The layers are:
 
@@ -236,18 +237,50 @@ def _show_tally(session: CommandContext, kind: "Kind", tally: "Tally", report: P
         "messages per core second": round(tally.messages_per_cpu_s),
         "cluster hours per core hour": round(tally.cluster_hours_per_hour, 1),
     }
-    situations = _situations(tally.reached)
+    details: dict[str, object] = {"situations": dict(sorted(tally.reached.items()))}
+    if tally.calls:
+        details["calls"] = _actions(tally.calls)
     if report:
-        everything = summary | {"situations": dict(sorted(tally.reached.items())), "failures": tally.failed}
-        report.write_text(json.dumps(everything, indent=2) + "\n", encoding="utf-8")
+        report.write_text(json.dumps(summary | details | {"failures": tally.failed}, indent=2) + "\n", encoding="utf-8")
     if session.form == "table" and len(tally.failed) == tally.seeds:
         session.show({key: summary[key] for key in ("kind", "seeds", "failed")})  # The rest counts only passing seeds.
     elif session.form == "table":
         session.show(summary)
         click.echo()
-        session.show_all(situations, ["kind", "situation", "times"])
+        session.show_all(_situations(tally.reached), ["kind", "situation", "times"])
+        _show_calls(session, tally.calls)
     else:
-        session.show(summary | {"situations": dict(sorted(tally.reached.items()))})
+        session.show(summary | details)
+
+
+def _actions(calls: "CallCounts") -> list[dict[str, Any]]:
+    """Return a row for each action, with its counts by result and by reason."""
+    rows: dict[str, dict[str, Any]] = {}
+    for (action, result, reason), count in sorted(calls.items(), key=lambda item: (item[0][0], -item[1], item[0])):
+        row = rows.setdefault(action, {"action": action, "accepted": 0, "refused": 0, "faulted": 0, "reasons": {}})
+        row[result] += count
+        if reason:
+            row["reasons"][reason] = row["reasons"].get(reason, 0) + count
+    return list(rows.values())
+
+
+def _show_calls(session: CommandContext, calls: "CallCounts") -> None:
+    """Print the tables of a deployed contract's calls, and warn of actions that were not tested."""
+    actions = _actions(calls)
+    if not actions:
+        return
+    click.echo()
+    session.show_all(actions, ["action", "accepted", "refused", "faulted"])
+    reasons = [
+        {"action": row["action"], "reason": reason, "times": times}
+        for row in actions
+        for reason, times in row["reasons"].items()
+    ]
+    if reasons:
+        click.echo()
+        session.show_all(reasons, ["action", "reason", "times"])
+    if untested := [row["action"] for row in actions if not row["accepted"] and not row["reasons"]]:
+        say(f"warning: these were not tested, because the workload never called them: {', '.join(untested)}")
 
 
 def _progress(total: int, unit: str = "seeds") -> "Progress":
@@ -330,8 +363,11 @@ def replay(session: CommandContext, seed: str, kind: "Kind", trace: bool, diagra
             "liars": ", ".join(f"{index}: {name}" for index, name in sorted(plan.liars.items())),
             "trace": result.trace,
             "workload": plan.workload or "built-in",
+            **({"calls": _actions(result.calls)} if result.calls and session.form != "table" else {}),
         }
     )
+    if session.form == "table":
+        _show_calls(session, result.calls)
 
 
 def _write(path: Path | None, text: Callable[[], str]) -> None:

@@ -21,11 +21,13 @@ from p2pledger.sim.references import build_workload, fingerprint, name_workload
 from p2pledger.sim.script import AtTime, timed
 from p2pledger.sim.script_runner import ScriptError
 from p2pledger.sim.steps import LARGEST, Choices, Step
-from p2pledger.sim.workload import Workload, first_rules_of
+from p2pledger.sim.workload import EXTRA_ROUNDS_MAX, CallCounts, Workload, first_rules_of
 from p2pledger.sim.world import SHIFT_MS, World
 
 CHANGE_ROUNDS = 10
 """While faults are active, the next validator set is proposed once in this many rounds of submissions."""
+EXTRA_ROUND_MS = 200
+"""The pause between two rounds in the healed world, which is enough to commit a block."""
 LEFTOVERS_MS = 2_500
 """How long to wait after all faults have ended before checking progress, so that most delayed messages have arrived."""
 
@@ -52,6 +54,8 @@ class Result:
     trace: str = ""
     """A digest of the event log. The same plan gives the same digest on every machine."""
     reached: Counter[str] = field(default_factory=Counter)
+    calls: CallCounts = field(default_factory=Counter)
+    """The number of calls to deployed contracts by (action, "accepted" or "refused" or "faulted", reason)."""
 
 
 def run_seed(seed: int, n: int, heights: int = 20, profile: str = "swarm", byzantine: int | None = None) -> Result:
@@ -107,7 +111,8 @@ def run_plan(
     else:
         if plan.nodes == 7 and len(plan.liars) == 2:
             world.observer.reached["two liars among seven"] += 1
-        return Result(plan, world.heights(), world.messages, world.now, world.trace.hexdigest(), world.observer.reached)
+        trace, reached = world.trace.hexdigest(), world.observer.reached
+        return Result(plan, world.heights(), world.messages, world.now, trace, reached, used.call_counts())
     if workload is not None:
         name, application = name_workload(workload, unused)
         plan = replace(plan, workload=name, application=application)
@@ -125,6 +130,23 @@ def _run(world: World, plan: Plan) -> None:
         _replay_steps(world, plan.steps, plan.changes)
     world.heal()
     demand_progress(world, plan.heights, None if plan.steps is None else plan.probes)
+    if plan.rounds:  # Otherwise only the script is meant to submit.
+        _finish_workload(world)
+        world.check_coverage()
+
+
+def _finish_workload(world: World) -> None:
+    """Give the workload the further rounds that it asks for, so that faults cannot explain what it never achieves."""
+    if not world.workload.needs_more_rounds(world.history):
+        return
+    world.timeline.add(world.now, "note", None, "the workload goes on without faults")
+    first = max((step.round + 1 for step in world.recording.steps), default=0)
+    for round_ in range(first, first + EXTRA_ROUNDS_MAX):
+        world.workload.submit(world, round_)
+        world.run_until(world.now + EXTRA_ROUND_MS)
+        if not world.workload.needs_more_rounds(world.history):
+            break
+    world.run_until(world.now + LEFTOVERS_MS)
 
 
 def _spelt_out(plan: Plan, world: World) -> list[Plan]:

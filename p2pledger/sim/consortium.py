@@ -1,10 +1,19 @@
 """Create a consortium with deterministic keys, identical on every machine."""
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from p2pledger.chain.genesis import Card, Genesis, Parameters, VerifiedGenesis, combine, sign_card, sign_genesis
+from p2pledger.chain.genesis import (
+    Card,
+    Genesis,
+    OrganisationKind,
+    Parameters,
+    VerifiedGenesis,
+    combine,
+    sign_card,
+    sign_genesis,
+)
 from p2pledger.chain.genesis import assemble as assemble_genesis
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
@@ -45,22 +54,25 @@ def found(
     candidates: int = 0,
     rules: int = 1,
     application: str = "",
+    kinds: Sequence[OrganisationKind] = (),
 ) -> Consortium:
     """Create a consortium of `n` members with one validator each. The same arguments give the same consortium.
 
     `certificate_of` creates the TLS certificate for a node key; by default there is none. `candidates` is the number of
     extra nodes that have keys and may become validators later. `rules` is the protocol version of the genesis,
-    and `application` the name of the members' own application, if it is to have one.
+    and `application` the name of the members' own application, if it is to have one. `kinds` are those of the first
+    members in genesis order; the others are hospitals.
     """
     accounts = [seeded_key("account", i) for i in range(n + candidates)]
     consensus = [seeded_key("consensus", i) for i in range(n + candidates)]
     nodes = [seeded_key("node", i) for i in range(n + candidates)]
+    kind_of = dict(zip(sorted(range(n), key=organisation), kinds, strict=False))
     cards = []
     for i in range(n):
         card = Card(
             organisation(i),
             f"Member {i}",
-            "hospital",
+            kind_of.get(i, "hospital"),
             AccountKey(accounts[i].public),
             bytes(32),
             ValidatorId(consensus[i].public),

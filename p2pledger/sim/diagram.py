@@ -7,8 +7,8 @@ every event has a line of text, and idle periods are cut short.
 import html
 from collections.abc import Iterator, Sequence
 
-from p2pledger.sim.history import shortened
 from p2pledger.sim.message_names import describe_message
+from p2pledger.sim.notation import shortened
 from p2pledger.sim.timeline import Event, Message, Timeline, describe_broadcast
 
 MESSAGES_MAX = 6_000

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 
 from p2pledger.primitives.ids import TransactionId
 from p2pledger.sim.checker import InvariantBroken
-from p2pledger.sim.failure import Failure, Finding
-from p2pledger.sim.history import Request, shortened
+from p2pledger.sim.failure import CheckFailed, Failure, Finding
+from p2pledger.sim.history import Request
 from p2pledger.sim.instances import Execution, Raised
 from p2pledger.sim.invariants import meaning_of, numbers_in
+from p2pledger.sim.notation import shortened
 from p2pledger.state.overlay import Overlay
 
 if TYPE_CHECKING:
@@ -56,13 +57,13 @@ def check_failed(world: "World", node: "SimNode", error: Exception) -> Failure:
     if not culprit:
         return _failure(world, finding)
     changes = [
-        f"it changed {key!r} from {shortened(repr(execution.before[key]))} to {shortened(repr(value))}"
+        world.history.notation.change(key, execution.before[key], value)
         for execution in culprit
         if not isinstance(execution.result, int)
         for key, value in execution.result.writes.items()
     ]
     operation = _operation(world, culprit[0].transaction, culprit[0].operation if len(culprit) == 1 else None)
-    details = tuple(changes[:FAULTS_SHOWN])
+    details = tuple(filter(None, changes))[:FAULTS_SHOWN]
     return _failure(world, replace(finding, height=culprit[0].height, operation=operation, details=details))
 
 
@@ -99,6 +100,33 @@ def _unchained(error: Exception, handled: Exception) -> Exception:
     return error
 
 
+def receipt_failed(world: "World", node: "SimNode", request: Request, error: Exception) -> Failure:
+    """Explain why the workload's `check_receipt` failed."""
+    finding = _exception("The workload's check of a receipt failed with", error)
+    details = (*_circumstances(world, node, request), *finding.details)
+    place = replace(finding, node=node.index, height=request.height, operation=str(request))
+    return _failure(world, replace(place, details=details))
+
+
+def _circumstances(world: "World", node: "SimNode", request: Request) -> Sequence[str]:
+    """Undo a node's latest operations up to a request's, and let the notation explain the request by that state."""
+    assert node.engine is not None
+    state, first = Overlay(node.engine.executor.state), None
+    for execution in reversed(node.instance.executions):
+        is_own = (execution.transaction, execution.height) == (request.transaction, request.height)
+        if first is not None and not is_own:
+            break
+        state.apply(execution.before)
+        first = execution if is_own else None
+    return () if first is None else world.history.notation.circumstances(request, first.call, state)
+
+
+def coverage_failed(world: "World", error: Exception) -> Failure:
+    """Explain why the workload's `check_coverage` failed. The faults are left out, because it had time without any."""
+    finding = _exception("The workload's check of the run's coverage failed with", error)
+    return Failure(replace(finding, height=max(world.heights())), world.now, len(world.nodes), world.timeline)
+
+
 def history_failed(world: "World", error: Exception) -> Failure:
     """Explain why the workload's `check_history` failed."""
     finding = _exception("The workload's check of the clients' history failed with", error)
@@ -106,7 +134,7 @@ def history_failed(world: "World", error: Exception) -> Failure:
     if request is None:
         return _failure(world, replace(finding, height=max(world.heights())))
     answer = "got no receipt" if request.answered_ms is None else f"got its receipt at {request.answered_ms} ms"
-    events = f", with the events {shortened(repr(request.events))}" if request.events else ""
+    events = f", with the events {world.history.notation.events(request.events)}" if request.events else ""
     place = replace(finding, node=request.node, height=request.height, operation=str(request))
     return _failure(world, replace(place, details=(f"its client {answer}{events}",)))
 
@@ -162,6 +190,8 @@ def _divergence(world: "World", finding: Finding, first: Execution, second: Exec
 
 def _exception(what: str, error: Exception) -> Finding:
     """Describe an exception, with its traceback from the user's code on, or else from where it leaves the simulator."""
+    if isinstance(error, CheckFailed):
+        return Finding(error.headline, (error.headline,), details=error.details)
     report = traceback.TracebackException.from_exception(error)
     report.__suppress_context__ |= isinstance(error.__context__, Failure)  # A rerun from an `except Failure` block.
     frames = list(report.stack)

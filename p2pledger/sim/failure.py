@@ -31,6 +31,15 @@ class Finding:
     traceback: str = ""
 
 
+class CheckFailed(AssertionError):
+    """A failed check that explains itself. Its report has no traceback, which would only show the simulator's code."""
+
+    def __init__(self, headline: str, *details: str) -> None:
+        """Failures with the same `headline` show the same bug, so the values of one run belong into `details`."""
+        super().__init__("\n".join((headline, *(f"  {line}" for line in details))))
+        self.headline, self.details = headline, details
+
+
 class Failure(InvariantBroken):
     """A failed run. Its message says in words what went wrong, at which node and height, and with which operation."""
 

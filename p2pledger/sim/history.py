@@ -14,28 +14,15 @@ that order is therefore linearizable.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, TransactionId
+from p2pledger.sim.notation import Notation, code_name, shortened
 
-TEXT_MAX = 300
-"""The number of characters after which an operation or a value is cut off in a report."""
-
-
-def shortened(text: str, most: int = TEXT_MAX) -> str:
-    """Return the text, cut off with an ellipsis if it has more than `most` characters."""
-    return text if len(text) <= most else f"{text[: most - 1]}…"
-
-
-def code_name(code: int) -> str:
-    """Return the name of a receipt's code, or its number if an application has defined its own."""
-    try:
-        return Code(code).name
-    except ValueError:
-        return f"code {code}"
+__all__ = ["History", "Request", "code_name", "shortened"]
 
 
 @dataclass(slots=True, eq=False)
@@ -60,6 +47,7 @@ class Request:
     """The `Code` in the receipt, or None if the transaction was never executed."""
     events: tuple[bytes, ...] = ()
     """The events in the receipt, which are the contracts' answer to the client."""
+    _notation: Notation = field(default=Notation(), repr=False, kw_only=True)
 
     @property
     def is_ok(self) -> bool:
@@ -68,8 +56,8 @@ class Request:
 
     @property
     def text(self) -> str:
-        """The operations, as they would be written in Python."""
-        return shortened(", ".join(map(repr, self.operations))) or f"transaction {self.transaction.hex()[:8]}"
+        """The operations in the workload's notation, which by default is Python's."""
+        return self._notation.operations(self.operations, self.sender) or f"transaction {self.transaction.hex()[:8]}"
 
     def precedes(self, other: "Request") -> bool:
         """Return whether this request was answered before the other one was submitted."""
@@ -90,6 +78,9 @@ class History:
         self._requests: dict[TransactionId, Request] = {}
         self._repeats: list[Request] = []
         self._by_receipt: dict[tuple[TransactionId, int, int], Request] = {}
+        self._unchecked: list[Request] = []
+        self.notation = Notation()
+        """How the requests that are added from now on describe themselves."""
         self.current: Request | None = None
         """The request that a loop over the history has reached. If the loop raises, the failure names this request."""
 
@@ -116,7 +107,14 @@ class History:
 
     def add(self, request: Request) -> Request:
         """Record a request and return it. If the same transaction was submitted before, return that request."""
+        request._notation = self.notation
         return self._requests.setdefault(request.transaction, request)
+
+    def take_unchecked(self, height: int) -> list[Request]:
+        """Return the requests that were executed up to this height, except those that an earlier call has returned."""
+        taken = [request for request in self._unchecked if (request.height or 0) <= height]
+        self._unchecked = [request for request in self._unchecked if (request.height or 0) > height]
+        return taken
 
     def answered(self, executed: Executed, at_ms: int) -> None:
         """Record that a client has got this receipt."""
@@ -137,4 +135,5 @@ class History:
         request.height, request.index = receipt.height, receipt.index
         request.code, request.events = receipt.code, executed.known
         self._by_receipt[key] = request
+        self._unchecked.append(request)
         return request

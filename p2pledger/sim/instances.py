@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from p2pledger.execution.contract import Application, Call, Outcome, Rulebook
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 from p2pledger.primitives.ids import TransactionId
-from p2pledger.sim.history import code_name, shortened
+from p2pledger.sim.notation import code_name, shortened
 from p2pledger.state.view import StateView, Writes
 
 T = TypeVar("T")
@@ -55,6 +55,7 @@ class Execution(NamedTuple):
     """The contract's outcome, or the code with which it refused."""
     before: Writes
     """The previous values of the keys that the contract wrote."""
+    call: Call
 
     @property
     def who(self) -> str:
@@ -120,8 +121,9 @@ class Instance:
         last = self.executions[-1] if self.executions else None
         is_same = last is not None and (last.height, last.transaction) == (call.height, call.transaction)
         self._position = self._position + 1 if is_same else 0
-        self.executions.append(Execution(*self._node, call.height, call.transaction, operation, result, before))
-        self._divergences.compare(self.executions[-1], self._position)
+        execution = Execution(*self._node, call.height, call.transaction, operation, result, before, call)
+        self.executions.append(execution)
+        self._divergences.compare(execution, self._position)
 
 
 class _Watched:

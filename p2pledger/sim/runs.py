@@ -17,6 +17,7 @@ from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.core import standby
 from p2pledger.sim.invariants import in_words
 from p2pledger.sim.plan import Plan, draw
+from p2pledger.sim.workload import CallCounts
 
 CHUNK = 25
 SLOW_CHUNK = 2
@@ -99,6 +100,7 @@ class Tally:
     failed: dict[int, str] = field(default_factory=dict)
     traces: set[str] = field(default_factory=set)
     """The shortened digests of the event logs, one for each distinct schedule."""
+    calls: CallCounts = field(default_factory=Counter)
 
     def add(self, other: "Tally") -> None:
         """Add the statistics of other runs to these."""
@@ -108,6 +110,7 @@ class Tally:
         self.cpu_s += other.cpu_s
         self.heights += other.heights
         self.reached.update(other.reached)
+        self.calls.update(other.calls)
         self.failed.update(other.failed)
         self.traces |= other.traces
 
@@ -156,6 +159,7 @@ def run_node(kind: Kind, seed: int, tally: Tally, events: list[str] | None = Non
     tally.simulated_ms += int(outcome.virtual_s * 1_000)
     tally.heights += max(outcome.heights)
     tally.reached.update(outcome.reached)
+    tally.calls.update(outcome.calls)
     tally.traces.add(outcome.trace[:16])
 
 
@@ -178,6 +182,8 @@ def _run_one(kind: Kind, seed: int, tally: Tally) -> None:
         tally.simulated_ms += result.simulated_ms
         tally.heights += max(result.heights)
         tally.reached.update(result.reached)
+        if isinstance(result, campaign.Result):
+            tally.calls.update(result.calls)
     tally.traces.add("".join(result.trace[:16] for result in results))
 
 
@@ -243,6 +249,7 @@ def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:
         "reached": dict(sorted(tally.reached.items())),
         "failed": {str(seed): text for seed, text in tally.failed.items()},
         "traces": sorted(tally.traces),
+        "calls": [[*key, count] for key, count in tally.calls.items()],
     }
     with journal.open("a", encoding="utf-8") as file:
         file.write(json.dumps(line) + "\n")
@@ -277,4 +284,5 @@ def _tally(line: dict[str, Any]) -> Tally:
         Counter(line["reached"]),
         {int(seed): text for seed, text in line["failed"].items()},
         set(line["traces"]),
+        Counter({(action, result, reason): count for action, result, reason, count in line.get("calls", ())}),
     )

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
 
 from p2pledger.primitives.codec import Record, encode
-from p2pledger.sim.history import shortened
+from p2pledger.sim.notation import shortened
 
 Node = Annotated[int, Meta(ge=0)]
 Ms = Annotated[int, Meta(ge=0, le=86_400_000)]

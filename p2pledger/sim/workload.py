@@ -1,22 +1,29 @@
 """Workloads, which a user of the simulator writes: what the clients submit, and what must be true of the state."""
 
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.chain.genesis import Parameters
+from p2pledger.chain.genesis import OrganisationKind, Parameters
 from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.node.application import load_object
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.application import Put, RegisterApplication
+from p2pledger.sim.notation import Notation
 
 if TYPE_CHECKING:
-    from p2pledger.sim.history import History
+    from p2pledger.sim.history import History, Request
     from p2pledger.sim.world import World
     from p2pledger.state.view import StateView
+
+CallCounts: TypeAlias = Counter[tuple[str, str, str]]
+"""How many calls there were of each action, by result ("accepted", "refused" or "faulted") and by reason."""
+EXTRA_ROUNDS_MAX = 200
+"""The most rounds that a workload gets in the healed world, if `needs_more_rounds` asks for them."""
 
 
 class Workload:
@@ -30,6 +37,10 @@ class Workload:
     """The number of blocks that this workload needs to get going. Its runs have faults for that much longer."""
     is_modelled = False
     """Whether the checker's model of consents knows all its operations. An unjudged request then fails a run."""
+    founder_kinds: Sequence[OrganisationKind] = ()
+    """The kinds of the first founding members. The others are hospitals."""
+    report_notation = Notation()
+    """How reports and event logs write this workload's operations and state. It is read once, before `begin`."""
 
     def __init__(self, application: Application, later: Sequence[Application] = ()) -> None:
         """Create a workload. `later` holds the applications for protocol versions 2 and up. The last one
@@ -69,6 +80,20 @@ class Workload:
 
     def check_history(self, history: "History") -> None:
         """Raise AssertionError if clients got wrong answers. Called once, after the world has healed."""
+
+    def check_receipt(self, request: "Request", state: "StateView") -> None:
+        """Raise AssertionError if a request must not end as it did. Called once for each receipt, after its block."""
+
+    def needs_more_rounds(self, history: "History") -> bool:
+        """Return whether `submit` should go on in the healed world, because the faults left too much undone."""
+        return False
+
+    def check_coverage(self, history: "History") -> None:
+        """Raise AssertionError if the run has tested too little. Called once, after the rounds in the healed world."""
+
+    def call_counts(self) -> CallCounts:
+        """Return the counts of this run's calls to deployed contracts, for its summary."""
+        return Counter()
 
 
 def first_rules_of(workload: Workload) -> int:

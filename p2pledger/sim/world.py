@@ -38,10 +38,11 @@ from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.clients import Clients
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.faults import Chance, Faults
-from p2pledger.sim.history import History, Request, code_name
+from p2pledger.sim.history import History, Request
 from p2pledger.sim.instances import Divergences, fresh_copy
 from p2pledger.sim.network import Network
 from p2pledger.sim.node import SimNode
+from p2pledger.sim.notation import code_name
 from p2pledger.sim.script import Drop, Instruction, Reconnect, Split
 from p2pledger.sim.script_runner import ScriptRunner
 from p2pledger.sim.steps import Recording, ReplayableRandom
@@ -97,7 +98,8 @@ class World:
         self.chance = Chance(self.seed)
         self.random = ReplayableRandom(self.chance["driver"])
         """The random stream for the workload and for whatever else drives this world."""
-        self.consortium = found(self.n, self.parameters, candidates=self.candidates, rules=self.rules)
+        kinds = self.workload.founder_kinds
+        self.consortium = found(self.n, self.parameters, candidates=self.candidates, rules=self.rules, kinds=kinds)
         founding = self.consortium.founding
         everybody = range(self.n + self.candidates)
         nodes = {self.consortium.validator(i): self.consortium.nodes[i].public for i in everybody}
@@ -150,6 +152,7 @@ class World:
         self.timeline = Timeline(self.log)
         self.history = History()
         """What the clients have submitted, and the receipts that they got."""
+        self.history.notation = self.workload.report_notation
         self.recording = Recording()
         self.divergences = Divergences()
         self.acting: int | None = None
@@ -442,7 +445,7 @@ class World:
         if not node.is_honest or node.engine is None:
             return
         self._check_alarms(node, effect)
-        requests = self._record_block(node.index, effect.height, effect.receipts)
+        requests = self._record_block(node, effect.height, effect.receipts)
         state = node.engine.executor.state
         without_account = [
             index
@@ -466,25 +469,40 @@ class World:
         node.checked = node.engine.executor.executed
         self.runner.advance()
 
+    def _check_receipts(self, node: SimNode) -> None:
+        """Run the workload's check on the new receipts of the blocks that this node has executed."""
+        assert node.engine is not None
+        for request in self.history.take_unchecked(node.engine.executor.executed):
+            try:
+                self.workload.check_receipt(request, node.engine.executor.state)
+            except Exception as error:
+                raise explain.receipt_failed(self, node, request, error) from error
+
     def _check_alarms(self, node: SimNode, effect: BlockExecuted) -> None:
         """Raise a Failure if the ledger found fault with a contract's outcome."""
         for alarm in effect.alarms:
             if not alarm.partition(": ")[2].startswith("InvalidInput"):  # `Instance` has let this one pass: garbage.
                 raise explain.contract_alarm(self, node, effect.height, alarm)
 
-    def _record_block(self, index: int, height: int, receipts: Sequence[Executed]) -> list[Request | None]:
+    def _record_block(self, node: SimNode, height: int, receipts: Sequence[Executed]) -> list[Request | None]:
         requests = [self.history.record(executed) for executed in receipts]
         is_first = height not in self._reported
         self._reported.add(height)
 
         def words() -> str:
             results = [
-                f"{'a foreign transaction' if request is None else request.text} → {code_name(executed.receipt.code)}"
+                f"a foreign transaction → {code_name(executed.receipt.code)}"
+                if request is None
+                else f"{request.text} → {self.history.notation.result(request)}"
                 for request, executed in zip(requests, receipts, strict=True)
             ]
-            return f"node {index} executes block {height}" + (f": {'; '.join(results)}" if is_first and results else "")
+            shown = f": {'; '.join(results)}" if is_first and results else ""
+            return f"node {node.index} executes block {height}{shown}"
 
-        self.timeline.add(self.now, "block", index, words)
+        try:
+            self._check_receipts(node)  # First, because the workload's notation may depend on what it finds.
+        finally:
+            self.timeline.add(self.now, "block", node.index, words)
         return requests
 
     def answered(self, node: SimNode, effect: Answer) -> None:
@@ -515,14 +533,27 @@ class World:
                 raise InvariantBroken(f"I-9: node {node.index} has not fetched the lines of a log") from error
         self.observer.demand_lines()
 
-    def check_history(self) -> None:
-        """Run the workload's check on the clients' history. Raises a Failure."""
+    def complete_history(self) -> None:
+        """Record and check the receipts that no node has reported. Raises a Failure."""
         # A node that crashes executes its last blocks again when it restarts, without reporting them.
         for node in self.nodes:
             if node.is_honest and node.engine is not None:
                 for height in set(range(1, node.engine.executor.executed + 1)) - self._reported:
                     for executed in node.engine.executor.receipts_at(Height(height)):
                         self.history.record(executed)
+                self._check_receipts(node)
+
+    def check_coverage(self) -> None:
+        """Let the workload judge whether the run has tested enough. Raises a Failure."""
+        self.complete_history()
+        try:
+            self.workload.check_coverage(self.history)
+        except Exception as error:
+            raise explain.coverage_failed(self, error) from error
+
+    def check_history(self) -> None:
+        """Run the workload's check on the clients' history. Raises a Failure."""
+        self.complete_history()
         self.history.current = None
         try:
             self.workload.check_history(self.history)

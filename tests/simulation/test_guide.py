@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-GUIDE, _, PLANTED_BUGS = (ROOT / "docs/guides/test-your-contract.md").read_text().partition("## Five planted bugs")
-BLOCK = re.compile(r"(?:Save this as `([\w.]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
+GUIDE, PLANTED_BUGS, DEPLOYED = re.split(
+    r"## Five planted bugs|## Deployed contracts and policies", (ROOT / "docs/guides/test-your-contract.md").read_text()
+)
+BLOCK = re.compile(r"(?:Save this as\s`([\w.]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 
 
 def follow(text: str, folder: Path) -> list[int]:
@@ -54,3 +56,8 @@ def test_the_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
 @pytest.mark.long
 def test_the_guide_shrinks_the_bug_that_needs_a_crash(tmp_path):
     assert follow(GUIDE.partition("## 1.")[0] + PLANTED_BUGS, tmp_path) == [0, 0]
+
+
+@pytest.mark.slow
+def test_the_guide_finds_and_fixes_a_fault_in_a_deployed_contract(tmp_path):
+    assert follow(GUIDE.partition("## 1.")[0] + DEPLOYED, tmp_path) == [0, 1, 0]

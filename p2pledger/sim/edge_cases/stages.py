@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
-from p2pledger.sim.history import History, code_name
+from p2pledger.sim.history import History
+from p2pledger.sim.notation import code_name
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World

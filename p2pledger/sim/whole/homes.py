@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from p2pledger.chain.genesis import Parameters
+from p2pledger.chain.genesis import OrganisationKind, Parameters
 from p2pledger.network.certificates import make_certificate
 from p2pledger.node.application import absolute, name_of
 from p2pledger.node.config import ClientSection, Config, NodeSection, P2PSection, RetentionSection, VerifySection
@@ -41,7 +41,8 @@ class Setup:
     def consortium(self, n: int, parameters: Parameters) -> Consortium:
         """Found the chain. Raises InvalidInput if its protocol version cannot have this application."""
         application = name_of(self.workload.application) if self.application else ""
-        return _founded(n, self.workload.chain_parameters(parameters), self.rules, application)
+        kinds = tuple(self.workload.founder_kinds)
+        return _founded(n, self.workload.chain_parameters(parameters), self.rules, application, kinds)
 
     def homes(self, consortium: Consortium, folder: Path, tidy: Collection[int]) -> list[Home]:
         """Create a home for each member, as after `node init` and the genesis, but without key files.
@@ -67,5 +68,7 @@ class Setup:
 
 
 @cache
-def _founded(n: int, parameters: Parameters, rules: int, application: str) -> Consortium:
-    return found(n, parameters, make_certificate, rules=rules, application=application)
+def _founded(
+    n: int, parameters: Parameters, rules: int, application: str, kinds: tuple[OrganisationKind, ...]
+) -> Consortium:
+    return found(n, parameters, make_certificate, rules=rules, application=application, kinds=kinds)

@@ -44,6 +44,7 @@ from p2pledger.sim.whole.small_limits import small_limits
 from p2pledger.sim.whole.trace import RunRecorder
 from p2pledger.sim.whole.trouble import CALM, HEALED_DELAY_S, HEIGHTS, Trouble, draw
 from p2pledger.sim.whole.workload_world import WorkloadWorld
+from p2pledger.sim.workload import CallCounts
 
 __all__ = ["CLIENT_PORT", "Nodes", "Trouble", "WholeResult", "draw", "run_seed", "run_trouble", "scratch_folder"]
 
@@ -80,6 +81,7 @@ class WholeResult:
     """A digest of all of the run's events, in order."""
     reached: Counter[str] = field(default_factory=Counter)
     events: list[str] | None = None
+    calls: CallCounts = field(default_factory=Counter)
 
 
 def healed_bound_s(f: int, parameters: Parameters) -> float:
@@ -159,8 +161,9 @@ class Nodes:
             testimony.digest.hexdigest(),
             testimony.observer.reached,
         )
+        calls = self.world.workload.call_counts()
         return WholeResult(
-            self.seed, heights, self.network.frames, virtual_s, receipts, digest, reached, testimony.events
+            self.seed, heights, self.network.frames, virtual_s, receipts, digest, reached, testimony.events, calls
         )
 
     async def run(self, service: Service | None = None) -> float:
@@ -184,9 +187,11 @@ class Nodes:
                 if service is not None:
                     await self._finish(service, senders)
                 await self._serve_everybody()
+                await self.world.finish(senders)
                 senders.cancel_scope.cancel()
             await self._check_convergence()
             await self._prove_logs()
+            self.world.check_coverage()
             for machine in self.machines:
                 machine.is_held = True
                 machine.kill("at the end", cuts_power=True)

@@ -19,15 +19,19 @@ from p2pledger.primitives.ids import TransactionId
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.clients import Clients
 from p2pledger.sim.consortium import Consortium
+from p2pledger.sim.failure import CheckFailed
 from p2pledger.sim.history import Request
 from p2pledger.sim.script_runner import ScriptError
 from p2pledger.sim.whole.machine import Machine, WallClock
 from p2pledger.sim.whole.member_clients import AGAIN_S, MemberClients
 from p2pledger.sim.whole.trace import RunRecorder
-from p2pledger.sim.workload import Workload
+from p2pledger.sim.workload import EXTRA_ROUNDS_MAX, Workload
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World
+
+EXTRA_ROUND_S = 0.2
+"""The pause between two rounds in the healed world, which is enough to commit a block."""
 
 
 class WorkloadWorld:
@@ -47,6 +51,7 @@ class WorkloadWorld:
         self.n, self.seated = len(machines), list(range(len(machines)))
         self.parameters, self.rules = consortium.founding.parameters, consortium.founding.genesis.version
         self.observer, self.history = testimony.observer, testimony.history
+        self.history.notation = workload.report_notation
         self.clients = Clients(consortium)
         self.keys: dict[bytes, SigningKey] = {}
         """The keys with which the workload has signed, by account."""
@@ -123,11 +128,22 @@ class WorkloadWorld:
         """Submit `lanes` rounds at a time until cancelled. Each transaction is followed up by a task in `senders`."""
         while True:
             await trio.sleep(self.random.randint(5, 120) / 1000)
-            for _ in range(lanes):
-                self.workload.submit(cast("World", self), next(self._rounds))
-            while self._unsent:
-                index, transaction = self._unsent.pop(0)
-                senders.start_soon(self._send, self._members.ledgers[index], transaction)
+            self._submit_rounds(senders, lanes)
+
+    async def finish(self, senders: trio.Nursery) -> None:
+        """Give the workload the further rounds that it asks for in the healed world."""
+        for _ in range(EXTRA_ROUNDS_MAX):
+            if not self.workload.needs_more_rounds(self.history):
+                return
+            self._submit_rounds(senders, 1)
+            await trio.sleep(EXTRA_ROUND_S)
+
+    def _submit_rounds(self, senders: trio.Nursery, rounds: int) -> None:
+        for _ in range(rounds):
+            self.workload.submit(cast("World", self), next(self._rounds))
+        while self._unsent:
+            index, transaction = self._unsent.pop(0)
+            senders.start_soon(self._send, self._members.ledgers[index], transaction)
 
     async def _send(self, ledger: LedgerClient, transaction: Transaction) -> Receipt | Code:
         outcome, request = await self._members.send(ledger, transaction), self.history.get(transaction.id)
@@ -146,15 +162,33 @@ class WorkloadWorld:
         """Run the workload's check on a node that has executed a block."""
         assert machine.engine is not None
         executor = machine.engine.executor
+        self._check_receipts(machine)
         try:
             self.workload.check(executor.with_lines(executor.state))
         except LinesMissing:
             return  # The checker knows whether this node may lack lines.
         except Exception as error:
-            raise InvariantBroken(
-                f"The workload's check of the state failed with {type(error).__name__}: {error}\n"
-                f"  where: node {machine.index}, height {executor.executed}"
-            ) from error
+            place = f"  where: node {machine.index}, height {executor.executed}"
+            raise InvariantBroken(f"{_failed('the state', error)}\n{place}") from error
+
+    def _check_receipts(self, machine: Machine) -> None:
+        assert machine.engine is not None
+        for request in self.history.take_unchecked(machine.engine.executor.executed):
+            try:
+                self.workload.check_receipt(request, machine.engine.executor.state)
+            except Exception as error:
+                place = f"  where: node {machine.index}, height {request.height}\n  operation: {request}"
+                raise InvariantBroken(f"{_failed('a receipt', error)}\n{place}") from error
+
+    def check_coverage(self) -> None:
+        """Check the last receipts, and let the workload judge whether the run has tested enough."""
+        for machine in self.nodes:
+            if machine.engine is not None:
+                self._check_receipts(machine)
+        try:
+            self.workload.check_coverage(self.history)
+        except Exception as error:
+            raise InvariantBroken(_failed("the run's coverage", error)) from error
 
     def crashed(self, machine: Machine) -> None:
         """Tell the workload that a node has gone down."""
@@ -165,7 +199,11 @@ class WorkloadWorld:
         try:
             self.workload.check_history(self.history)
         except Exception as error:
-            raise InvariantBroken(
-                f"The workload's check of the clients' history failed with {type(error).__name__}: {error}\n"
-                f"  operation: {self.history.current}"
-            ) from error
+            said = _failed("the clients' history", error)
+            raise InvariantBroken(f"{said}\n  operation: {self.history.current}") from error
+
+
+def _failed(subject: str, error: Exception) -> str:
+    if isinstance(error, CheckFailed):
+        return str(error)
+    return f"The workload's check of {subject} failed with {type(error).__name__}: {error}"
