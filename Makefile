@@ -27,7 +27,7 @@ EXTENDED := simulate-all mutants model-short model test-pages privacy gateway-fa
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages system-tools test-pages screenshots requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -79,6 +79,10 @@ pages: $(VENV)/.pages  ## build the portal from web/ into the package; Node.js i
 lint-pages: $(VENV)/.pages  ## build the portal, and check web/ with ESLint, Prettier and the type checker
 	$(PY) web/build.py --with-tests || $(PY) web/build.py --with-tests  # A second attempt, in case a download failed.
 	$(PY) web/check.py lint types
+
+npm-package: $(VENV)/.pages  ## dist/p2pledger-VERSION.tgz, the TypeScript client for `npm install`; Node.js is not needed
+	$(PY) web/build.py --with-tests
+	$(PY) web/pack.py dist
 
 screenshots: $(VENV)/.dev pages  ## take the pictures in docs/images from a running portal; needs Chromium
 	$(PY) -m tests.browser.screenshots

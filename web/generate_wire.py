@@ -92,6 +92,18 @@ MODULES = {
         "vault.proxy_wire:ProxyReadReply",
         "vault.wire:RecordsReply",
     ),
+    "contracts": (
+        "chain.transaction:Body",
+        "chain.transaction:Envelope",
+        "health.deployed.calls:ContractCall",
+        "health.deployed.calls:ContractEmitted",
+        "health.deployed.changes:ContractChanged",
+        "network.contract_api:RowsReply",
+        "network.feed_api:FeedReply",
+        "network.ledger_api:CurrentReply",
+        "network.ledger_api:NonceUseReply",
+        "network.status_api:StatusReply",
+    ),
 }
 """The records of each generated module. Those that they contain are added, to the first module that needs them.
 
@@ -133,11 +145,21 @@ ENCODERS = {
         "vault.summary_wire:ListPriorities RecordWindow",
         "vault.wire:FetchRecords",
     ),
+    "contract-requests": (
+        "health.deployed.calls:ContractCall",
+        "network.bulk_read_api:GetValues",
+        "network.contract_api:GetRows FollowContract",
+        "network.epoch_api:GetPassages",
+        "network.feed_api:Subscribe",
+        "network.ledger_api:Submit AwaitReceipt GetAccount GetCurrent GetNonceUse",
+        "network.status_api:GetStatus",
+    ),
 }
 """The records that the browser sends, by generated module. The access log needs only the first two modules."""
 
 _NOTE = "// Written by `python -m web.generate_wire` from the Python records. Do not edit.\n"
 UNREAD = {"ErasedEntry", "HandleName", "HolderCertificate", "OpenVote", "PolicyException"}
+UNREAD |= {"Equivocation", "ValidatorStatus"}
 """Contained records whose fields no screen reads. They stay undecoded values, which keeps the scripts small."""
 CONSTANTS_MAX = 16
 """A longer list of strings is a code system, such as HL7's purposes of use, and is decoded as any string."""

@@ -89,6 +89,8 @@ class Program:
     actions: dict[str, Function] = field(default_factory=dict)
     hooks: dict[str, Function] = field(default_factory=dict)
     """The policy hooks, under "admits" and "holds"."""
+    events: dict[str, Type] = field(default_factory=dict)
+    """The rows that it can emit."""
     reasons: list[str] = field(default_factory=list)
     """The language's faults, and then the reasons of the `require` statements."""
     words: set[str] = field(default_factory=set)

@@ -8,7 +8,7 @@
 import { type Bytes, demand, equal, fail, hex, random, unhex } from './core/bytes'
 import { type Value } from './core/codec'
 import { Code, ProofError, Refused, Unavailable, unless } from './core/errors'
-import { Founding, type Member, UnknownValidators } from './core/founding'
+import { Founding, type Member } from './core/founding'
 import { type Persona, type Signer, signerOf } from './core/keyring'
 import { transaction } from './core/operations'
 import { type Row, maybe, row } from './core/rows'
@@ -178,19 +178,8 @@ export class Ledger {
   }
 
   /** What the check returns. If it meets validators that are not known, the node is asked who they are first. */
-  private async believed<T>(session: Session, check: () => T): Promise<T> {
-    for (;;) {
-      try {
-        return check()
-      } catch (error) {
-        if (!(error instanceof UnknownValidators)) throw error
-        const { epoch } = this.founding
-        const { passages } = await session.ask('passages', decodePassagesReply, epoch)
-        for (const passage of passages.slice(this.founding.epoch - epoch)) this.founding.follow(passage)
-        if (this.founding.epoch === epoch) throw error
-        await keep('charters', this.founding.charters)
-      }
-    }
+  private believed<T>(session: Session, check: () => T): Promise<T> {
+    return this.founding.believed(check, (epoch) => session.ask('passages', decodePassagesReply, epoch), () => keep('charters', this.founding.charters))
   }
 
   async proven(session: Session, question: 'affairs' | 'values' | 'duties', ...fields: Value[]): Promise<Values> {

@@ -52,3 +52,11 @@ test('values are dated by the last empty block before any transaction', () => {
   expect([dated(true, false, false), dated(false, true, false), dated(false, false, true, false)]).toEqual([3000, 1000, 2000])
   expect(() => new Values(founded(), { tag: 83, id: 1, height: 1, values: [], anchor: anchor(founder, header(founder, 0, 5)), isCut: false })).toThrow('does not begin')
 })
+
+test('a proof by unknown validators is believed once a node has shown their passage, and not otherwise', async () => {
+  const founding = founded()
+  const check = () => founding.headers(anchor(heir, header(heir, 1, 12)))[0]!.height
+  const passages = [decodeEpochChangeProof([last, certificate(founder, last), charter(heir)])]
+  await expect(founding.believed(check, async () => ({ tag: 41, id: 1, passages: [] }))).rejects.toThrow(UnknownValidators)
+  expect(await founding.believed(check, async (epoch) => ({ tag: 41, id: 1, passages: passages.slice(epoch) }))).toBe(12)
+})

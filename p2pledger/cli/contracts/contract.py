@@ -10,7 +10,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import CursorValue
-from p2pledger.cli.contracts import deployment, readers
+from p2pledger.cli.contracts import abi, deployment, readers
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _CALL_ADVICE = {
 }
 
 
-@click.group(cls=CommandGroup, commands=(*deployment.COMMANDS, readers.readers))
+@click.group(cls=CommandGroup, commands=(*deployment.COMMANDS, readers.readers, abi.abi))
 def contract() -> None:
     """Deploy and use the consortium's own contracts and policies."""
 

@@ -58,7 +58,7 @@ def check(session: CommandContext, file: Path) -> None:
     from p2pledger.contracts import checker
     from p2pledger.contracts.limits import STEPS_MAX
 
-    program = checker.check(_translate(file))
+    program = checker.check(translate_file(file))
     if not program.actions and not program.hooks:
         raise InvalidInput(f"{file} has no @action, @admits or @holds function, so there is nothing to deploy")
     rows = [
@@ -104,7 +104,7 @@ def propose(
     """
     from p2pledger.health.deployed.changes import Deploy
 
-    program, texts = _translate(file), tuple(sorted(map(_sentence, sentences)))
+    program, texts = translate_file(file), tuple(sorted(map(_sentence, sentences)))
     if _deployed(connection, name) is not None:
         raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
     _require_language(connection, program, file)
@@ -126,7 +126,7 @@ def upgrade(connection: Connection, name: str, file: Path, mib: int | None, outa
     """
     from p2pledger.health.deployed.changes import Deploy
 
-    program, before = _translate(file), _deployed(connection, name)
+    program, before = translate_file(file), _deployed(connection, name)
     if before is None:
         raise InvalidInput(f"nothing is deployed under the name {name}; deploy it with 'contract propose'")
     _require_language(connection, program, file)
@@ -279,7 +279,8 @@ def read_source(file: Path) -> "Source":
     return Source(text_of(data, str(file), SOURCE_LENGTH_MAX), str(file))
 
 
-def _translate(file: Path) -> bytes:
+def translate_file(file: Path) -> bytes:
+    """Return the encoded program in a source file. Raise InvalidInput, with the line, if it must not be deployed."""
     from p2pledger.cli.contracts.words import check_words
     from p2pledger.contracts.parser import translate
 

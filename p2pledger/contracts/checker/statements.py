@@ -48,6 +48,7 @@ def _statement(tree: Tree, scope: Scope) -> Compiled:
             kind, run, steps, _ = check_value(operand, scope)
             if not kind.fields:
                 raise operand.error(f"an event must be a row, but this is {kind}")
+            scope.program.events[kind.name] = kind
             return Compiled(NONE, interpreter.emit(kind.name, run), steps + EMIT_STEPS + kind.size)
         case "if", [_, _] | [_, _, _]:
             return _if(tree, scope)

@@ -6,7 +6,7 @@ import { pack, unpack } from './codec'
 import { isSigned, said, sha256, tagged } from './crypto'
 import { sourceOf } from './decoding'
 import { bytes } from './rows'
-import { type Anchor, type Certificate, type EpochChangeProof, type Header as BlockHeader, type Validator, decodeSignedGenesis } from './wire/chain'
+import { type Anchor, type Certificate, type EpochChangeProof, type Header as BlockHeader, type PassagesReply, type Validator, decodeSignedGenesis } from './wire/chain'
 
 const HEADERS_MAX = 8_192
 
@@ -60,6 +60,22 @@ export class Founding {
     this.charters.push(charterOf(next.validators, { height: last.height, hash: last.hash }))
   }
 
+  /** What the check returns. If it meets validators that are not known, `passagesFrom` is asked who they are first. */
+  async believed<T>(check: () => T, passagesFrom: (epoch: number) => Promise<PassagesReply>, learned?: () => unknown): Promise<T> {
+    for (;;) {
+      try {
+        return check()
+      } catch (error) {
+        if (!(error instanceof UnknownValidators)) throw error
+        const { epoch } = this
+        const { passages } = await passagesFrom(epoch)
+        for (const passage of passages.slice(this.epoch - epoch)) this.follow(passage)
+        if (this.epoch === epoch) throw error
+        await learned?.()
+      }
+    }
+  }
+
   /** The headers of an anchor, now known to be final. */
   headers({ headers: listed, certificate }: Anchor): Header[] {
     demand(listed.length >= 1 && listed.length <= HEADERS_MAX, `a proof of ${listed.length} headers`)
@@ -95,6 +111,7 @@ export class Founding {
       const content = concat(u64(last.epoch), pack([view, last.height, last.hash, author]))
       demand(isSigned(author, said('p2pl/commit/1', this.chain, content), signature), `the vote of seat ${seat} is not signed`)
     }
+    if (this.final.size >= HEADERS_MAX) this.final.clear() // A program may follow events for months.
     this.final.add(hex(last.hash))
   }
 }

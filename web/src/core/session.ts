@@ -28,7 +28,7 @@ const failure = (code: number) => (NOT_HERE.includes(code) ? new Unavailable('no
 export class Session {
   private last = 0
 
-  private constructor(private readonly socket: WebSocket, private readonly givenUp?: AbortSignal) {
+  private constructor(readonly socket: WebSocket, private readonly givenUp?: AbortSignal) {
     socket.binaryType = 'arraybuffer'
   }
 

@@ -4,7 +4,7 @@ import { type Bytes, concat, demand, hex } from './bytes'
 import { type Value, unpack } from './codec'
 import { type Founding } from './founding'
 import { type Row, row } from './rows'
-import { checkValue } from './verify'
+import { checkValuesReply } from './verify'
 import { type ValuesReply } from './wire/chain'
 
 const PREFIXES = {
@@ -27,18 +27,12 @@ export class Values {
   private readonly values = new Map<string, Value>()
 
   /** Throws ProofError. */
-  constructor(founding: Founding, { height, values, anchor, isCut }: ValuesReply) {
-    this.height = height
-    this.isCut = isCut
-    const headers = founding.headers(anchor)
-    demand(headers[0]!.height === height, 'a proof that does not begin at its checkpoint')
-    this.version = headers[0]!.version
-    const root = headers.flatMap((header) => header.stateRoots).find((one) => one.height === height)
-    demand(root !== undefined, `no state root of height ${height}`)
-    const busy = headers.findIndex((header, at) => at > 0 && header.batches.length > 0)
-    this.provenMs = headers.at(busy < 0 ? -1 : busy - 1)!.timeMs
-    for (const { key, value, proof } of values) {
-      checkValue(proof, key, value, root.root)
+  constructor(founding: Founding, reply: ValuesReply) {
+    this.height = reply.height
+    this.isCut = reply.isCut
+    this.provenMs = checkValuesReply(founding, reply).timeMs
+    this.version = reply.anchor.headers[0]!.version
+    for (const { key, value } of reply.values) {
       const isBare = key[0] === PREFIXES.consentSigner // The state has this id as it is, not encoded.
       this.values.set(hex(key), isBare ? value : value && unpack(value))
     }

@@ -8,9 +8,9 @@ import { type Bytes, compare, concat, demand, equal } from './bytes'
 import { pack } from './codec'
 import { sha256, tagged } from './crypto'
 import { sourceOf } from './decoding'
-import { type Founding } from './founding'
+import { type Founding, type Header } from './founding'
 import { bytes } from './rows'
-import { type ReceiptEvidence, type StateProof } from './wire/chain'
+import { type ProvenValue, type ReceiptEvidence, type StateProof, type ValuesReply } from './wire/chain'
 
 /** The state under `root` says `value` at `key`; null: proven to be absent. */
 export function checkValue({ leaves, path }: StateProof, key: Bytes, value: Bytes | null, root: Bytes): void {
@@ -35,6 +35,22 @@ export function checkValue({ leaves, path }: StateProof, key: Bytes, value: Byte
   demand(value === null ? found === undefined : found !== undefined && equal(found[1]!, sha256(value)), 'the state says something else')
 }
 
+/** Check values against the root of the checkpoint at `height`, which one of these final headers must list. */
+export function checkValues(headers: readonly Header[], height: number, values: readonly ProvenValue[]): void {
+  const root = headers.flatMap((header) => header.stateRoots).find((one) => one.height === height)
+  demand(root !== undefined, `no state root of height ${height}`)
+  for (const { key, value, proof } of values) checkValue(proof, key, value, root.root)
+}
+
+/** Check a reply's values, and return the last header up to which no transaction can have changed them. */
+export function checkValuesReply(founding: Founding, { height, values, anchor }: ValuesReply): Header {
+  const headers = founding.headers(anchor)
+  demand(headers[0]!.height === height, 'a proof that does not begin at its checkpoint')
+  checkValues(headers, height, values)
+  const busy = headers.findIndex((header, at) => at > 0 && header.batches.length > 0)
+  return headers.at(busy < 0 ? -1 : busy - 1)!
+}
+
 /** RFC 9162, section 2.1.3.2. */
 export function rootFromPath(leaf: Bytes, index: number, size: number, path: readonly Bytes[]): Bytes {
   demand(index >= 0 && index < size, `leaf ${index} of a tree of ${size}`)
@@ -52,8 +68,9 @@ export function rootFromPath(leaf: Bytes, index: number, size: number, path: rea
 
 export interface Receipt { height: number; transaction: Bytes; code: number }
 
-/** A receipt that is final (ReceiptEvidence). */
-export function checkReceipt(founding: Founding, { executed: { receipt }, proof, anchor }: ReceiptEvidence): Receipt {
+/** A receipt that is final (ReceiptEvidence), with its events unless they were left out. */
+export function checkReceipt(founding: Founding, { executed: { receipt, events }, proof, anchor }: ReceiptEvidence): Receipt {
+  demand(!events || equal(sha256(pack(events)), receipt.eventsHash), 'events of another receipt')
   const { executedHeight, effectsRoots } = founding.headers(anchor)[0]!
   const leaf = sha256(concat(new Uint8Array([0, 0x72]), pack(sourceOf(receipt))))
   const reached = rootFromPath(leaf, receipt.index, proof.size, proof.path)
