@@ -25,8 +25,13 @@ def excuses(vendor: str) -> list[Fault]:
         is_refused = exchange.status == 400 and (is_list or "refuses to list all patients" in exchange.text)
         return is_refused and finding.property == "nothing missing"
 
+    def lacks_category(_judge, finding):
+        record, has_warning = finding.record, "records in other categories may be missing" in finding.exchange.text
+        return finding.kind == "record missing" and record.type == "Observation" and not record.category and has_warning
+
     refusal = Fault("a server that searches only within charts lists no patients", "", explains=is_announced)
-    return [*FAULTS, *[refusal] * (vendor in ("epic", "oracle-health"))]
+    by_category = Fault("a server that needs a category lists no record without one", "", explains=lacks_category)
+    return [*FAULTS, *[refusal] * (vendor in ("epic", "oracle-health")), *[by_category] * (vendor == "epic")]
 
 
 def _with_findable_merge(step: Step) -> Step:

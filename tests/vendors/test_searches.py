@@ -158,6 +158,15 @@ async def test_a_search_goes_past_an_offset_limit(settings, requests):
     assert (len(await upstream.search(["Observation"], [ANN])), len(mock.asked)) == (3, requests)
 
 
+@pytest.mark.parametrize("order", ["_id", "-_id"])
+async def test_a_sorted_search_goes_past_an_offset_limit_in_its_order(order):
+    upstream, mock = connect("medplum")
+    mock.page_max = mock.offset_max = 1
+    ids = [one.resource["id"] for one in await upstream.search(["Observation"], [ANN, ("_sort", order)])]
+    assert len(ids) == 3
+    assert ids == sorted(ids, reverse=order == "-_id")
+
+
 async def test_records_are_read_one_by_one_if_the_server_refuses_a_search_by_id():
     upstream, _ = connect("oracle-health")
     assert [*await fetch_by_id(upstream, [("Observation", "pulse"), ("Observation", "x")])] == [

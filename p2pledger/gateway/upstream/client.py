@@ -283,7 +283,13 @@ class Upstream:
     async def _all_pages(self, path: Sequence[str], parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
         first, pages = await self.first_page(path, parameters), _CollectedPages(self.records_max)
         own, *further = first.search.split()
-        await self._collect(replace(first, search=own), pages, 0)
+        try:
+            await self._collect(replace(first, search=own), pages, 0)
+        except RequestError as failure:
+            is_refused = isinstance(failure.__cause__, RequestError) and failure.__cause__.fault is SEARCH_REFUSED
+            if not is_refused or "_sort" not in dict(parameters):
+                raise
+            return await self._sorted_here(path, parameters, failure)
         if not further:
             return pages.result()
         numbered = [*enumerate(further, start=1)]
@@ -291,6 +297,17 @@ class Upstream:
         await self._collect_categories(numbered[:1], pages)
         await self._collect_categories(numbered[1:], pages)
         return _in_one_order(pages.result(), path[0], parameters)
+
+    async def _sorted_here(
+        self, path: Sequence[str], parameters: Sequence[tuple[str, str]], failure: RequestError
+    ) -> UpstreamResult:
+        """Repeat a sorted search that met the server's offset limit without its order, and sort the results."""
+        try:
+            order = LocalSearch.of(path[0], [pair for pair in parameters if pair[0] == "_sort"])
+        except RequestError:
+            raise failure from None
+        found = await self._all_pages(path, [pair for pair in parameters if pair[0] != "_sort"])
+        return replace(found, items=order.results(found.items, lambda one: one.resource))
 
     async def _collect(self, page: ResultPage | None, pages: _CollectedPages, place: int) -> None:
         while page is not None:

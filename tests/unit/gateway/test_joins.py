@@ -156,7 +156,7 @@ async def test_operations_collect_the_records_around_a_visit_a_letter_or_a_patie
     posted = await place.http.post(f"{place.url}/Patient/ann/$everything", json=body, headers=place.token())
     assert (found(posted), found(posted, "include")) == (["stay-ann"], ["ann"])
     assert "start and end were not applied" in warnings(posted)[0]
-    for path in ("Patient/ann/Observation", "Observation/$lastn?patient=ann", "Observation/_history"):
+    for path in ("Patient/ann/Observation", "Observation/$stats?subject=ann", "Observation/_history"):
         answer = await place.get(path)
         assert (answer.status_code, answer.json()["issue"][0]["code"]) == (400, "not-supported"), path
 
