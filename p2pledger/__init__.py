@@ -1,4 +1,7 @@
-"""A Byzantine-fault-tolerant ledger for healthcare consortia."""
+"""A Byzantine-fault-tolerant ledger for healthcare consortia.
+
+Applications start with `p2pledger.connect()`, or with `p2pledger.aio.connect()` under asyncio.
+"""
 
 import os
 import sys
@@ -6,6 +9,9 @@ import sys
 TYPE_CHECKING = False  # Importing `typing` is slow, and every program starts here.
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
+
+    from p2pledger import aio as aio
+    from p2pledger.sdk import *  # noqa: F403
 
 __version__ = "0.4.0.dev0"
 NATIVE = "P2PLEDGER_NATIVE"
@@ -26,3 +32,15 @@ class _OldModules:
 
 
 sys.meta_path.append(_OldModules)
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Import the library for applications on first use."""
+        from importlib import import_module
+
+        if name == "aio":
+            return import_module("p2pledger.aio")
+        if (name == "connect" or name[:1].isupper()) and name in (sdk := import_module("p2pledger.sdk")).__all__:
+            return getattr(sdk, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

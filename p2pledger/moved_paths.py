@@ -546,6 +546,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "vault.office_wire": ("vault.custodian_wire",),
     "vault.own_wire": ("vault.patient_wire",),
     # Paths of release 0.3.0
+    "cli.common.node_locator": ("sdk.node_locator",),
     "gateway.access": (),
     "gateway.auth": (),
     "gateway.backends": (),

@@ -1,6 +1,7 @@
 """Use a consortium's deployed contracts: propose and call them, prove and list their rows, and decode their events."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -25,7 +26,7 @@ from p2pledger.health.deployed.proposals import ContractProposal, ContractPropos
 from p2pledger.health.identity.organisation_proposals import decode_numbers
 from p2pledger.network.contract_api import ROWS_MAX, GetRows
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import Declined, InvalidInput, ProofError, Rejected
+from p2pledger.primitives.errors import Code, Declined, InvalidInput, ProofError, Refused, Rejected
 from p2pledger.primitives.ids import Height
 
 
@@ -38,9 +39,17 @@ class ContractFault(Declined):
         self.add_note(str(fault))
 
 
+class ContractUpgraded(Refused):
+    """A call was refused with E_STATE, because its contract has been upgraded or retired since it was opened."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(Code.E_STATE)
+        self.args = (text,)
+
+
 @dataclass(frozen=True, slots=True)
 class Contract:
-    """One version of a deployed program. After an upgrade its calls are refused with E_STATE; open it again."""
+    """One version of a deployed program. After an upgrade its calls raise ContractUpgraded; open it again."""
 
     ledger: LedgerClient
     name: str
@@ -80,8 +89,23 @@ class Contract:
         operation = self.operation(action, *arguments, **named)
         try:
             return await self.ledger.submit(operation)
-        except Declined as declined:
-            raise await self.explain(operation, declined) from None
+        except Refused as refusal:
+            raise await self.error_for(operation, refusal) from None
+
+    async def error_for(self, operation: ContractCall, refusal: Refused) -> Refused:
+        """Return the error to raise for a refused call of this contract, with its reason in words."""
+        if isinstance(refusal, Declined):
+            return await self.explain(operation, refusal)
+        if refusal.code is not Code.E_STATE:
+            return refusal
+        change = "upgraded or retired"
+        with suppress(*FAULTS):  # The refusal is certain, and matters more than the version's number.
+            current = await fetch_deployment(self.ledger, self.name)
+            if current is not None and current.status == "retired":
+                return ContractUpgraded(f"{self.name} has been retired, so the call changed nothing")
+            if current is not None and current.program != operation.program:
+                change = f"upgraded to version {current.version}"
+        return ContractUpgraded(f"{self.name} has been {change}, so the call changed nothing; open it again")
 
     async def explain(self, operation: ContractCall, declined: Declined) -> Declined:
         """Return the error to raise for a call of this contract that was declined.

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from p2pledger.cli.common.output import CommandContext, with_session
+from p2pledger.cli.common import clock
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from p2pledger.chain.epoch_config import EpochConfigs
     from p2pledger.chain.genesis import VerifiedGenesis
     from p2pledger.chain.member_names import NamedMember
-    from p2pledger.cli.common.node_locator import NodeLocator
     from p2pledger.client.epochs import Epochs
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
     from p2pledger.records.vault import Vault
+    from p2pledger.sdk.node_locator import NodeLocator
     from p2pledger.wallet.identities import OpenAs
     from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet, WalletFile
 
@@ -48,8 +49,9 @@ class NodeAddressValue(click.types.StringParamType):
     """The type of --node. P2PLEDGER_NODES lists several nodes, and member names may contain spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
-        """Split at spaces or commas, but only where the next word starts with HOST:PORT."""
-        return re.split(r"[\s,]+(?=[^\s,]+:\d+(?:[=\s,]|$))", rv.strip())
+        from p2pledger.sdk.node_locator import split_nodes
+
+        return split_nodes(rv)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +112,13 @@ class Connection:
 
     def locator(self) -> "NodeLocator":
         """Return what resolves members' names to nodes and vaults. Raise InvalidInput or ConfigError."""
-        from p2pledger.cli.common.node_locator import NodeLocator
+        from p2pledger.sdk.node_locator import NodeLocator
 
         if not self._locator:
             epochs = self.epochs()
             file = self._cache("address-book", epochs.charters.founding)
-            self._locator.append(NodeLocator(epochs, file, self.node_texts, self._own_node))
+            locator = NodeLocator(epochs, file, self.node_texts, self._own_node, lambda: clock.now_ms() / 1000, say)
+            self._locator.append(locator)
         return self._locator[0]
 
     def nodes(self) -> "list[Node]":
@@ -455,30 +458,16 @@ def node_at(text: str, charters: "EpochConfigs", what: str = "node") -> "Node":
     to its most recent node in `charters`. `Connection.locator` also knows the members that joined later.
     """
     from p2pledger.chain.address_book import AddressBook
-    from p2pledger.cli.common.node_locator import NodeText
+    from p2pledger.sdk.node_locator import NodeText
 
     return NodeText.parse(text, what).node(AddressBook.of_founders(charters.founding).following(charters))
 
 
 def own_node(home: "Home") -> "Node":
-    """Return the client address of this home directory's node, with the port that it bound or else the
-    configured port.
-    """
-    import json
+    """Return the client address of this home directory's node."""
+    from p2pledger.sdk import node_locator
 
-    from p2pledger.client.links import Node
-
-    listen = home.config.client_listen
-    try:
-        port = int(json.loads(home.layout.ports.read_text())["client"])
-    except (OSError, ValueError, KeyError, TypeError):
-        port = listen.port
-    if port == 0:
-        raise Unreachable(
-            f"the node in {home.layout.root} has not started, so its port is not known yet. Run 'p2pledger start'"
-        )
-    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(listen.host, listen.host)  # noqa: S104
-    return Node(host, port, home.node, home.card.name)
+    return node_locator.own_node(home)
 
 
 async def _anybody_listens(nodes: "Sequence[Node]") -> bool:

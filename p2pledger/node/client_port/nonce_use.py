@@ -26,7 +26,7 @@ def nonce_use(account: AccountKey, request: GetNonceUse, executor: Executor, led
     )
 
 
-def _body(sender: AccountKey, receipt: ChainReceipt, ledger: LedgerStore) -> bytes | None:
+def _body(sender: bytes, receipt: ChainReceipt, ledger: LedgerStore) -> bytes | None:
     """Return the signed body of an executed transaction, or None if its batch is not in the store."""
     block = ledger.block(receipt.height)
     for batch in () if block is None else block.header.batches:

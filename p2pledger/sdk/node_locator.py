@@ -3,6 +3,7 @@
 Names are looked up in the cached address book first, and the nodes are asked only if that is not enough.
 """
 
+import json
 import math
 import re
 import secrets
@@ -16,8 +17,7 @@ from typing import TypeVar
 import trio
 
 from p2pledger.chain.address_book import AddressBook
-from p2pledger.cli.common import clock
-from p2pledger.cli.common.output import say
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.discovery import fetch_address_book, presented_keys, with_certificates
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
@@ -25,6 +25,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.validator_addresses import may_dial, unlisted_validators
 from p2pledger.node.config import Address
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unreachable
 from p2pledger.primitives.ids import NodeId
@@ -67,12 +68,41 @@ class NodeText:
         return Node(*self.address, self.key or book.named(self.who).node)
 
 
-class NodeLocator:
-    """One command's address book, and the nodes from which it can be refreshed."""
+def split_nodes(text: str) -> list[str]:
+    """Split a list of nodes at spaces or commas, but only before HOST:PORT, because names may contain both."""
+    return re.split(r"[\s,]+(?=[^\s,]+:\d+(?:[=\s,]|$))", text.strip()) if text.strip() else []
 
-    def __init__(self, epochs: Epochs, file: Path | None, texts: Sequence[str], own: Callable[[], Node]) -> None:
+
+def own_node(home: Home) -> Node:
+    """Return the client address of a home's node, with the port that it has bound, or else the configured port."""
+    listen = home.config.client_listen
+    try:
+        port = int(json.loads(home.layout.ports.read_text())["client"])
+    except (OSError, ValueError, KeyError, TypeError):
+        port = listen.port
+    if port == 0:
+        raise Unreachable(
+            f"the node in {home.layout.root} has not started, so its port is not known yet. Run 'p2pledger start'"
+        )
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(listen.host, listen.host)  # noqa: S104
+    return Node(host, port, home.node, home.card.name)
+
+
+class NodeLocator:
+    """One program's address book, and the nodes from which it can be refreshed."""
+
+    def __init__(
+        self,
+        epochs: Epochs,
+        file: Path | None,
+        texts: Sequence[str],
+        own: Callable[[], Node],
+        now_s: Callable[[], float],
+        warn: Callable[[str], None],
+    ) -> None:
         """`file` caches the book. `own` returns the node to use if `texts` is empty. Raises InvalidInput."""
         self._epochs, self._file, self._own = epochs, file, own
+        self._now_s, self._warn = now_s, warn
         self._texts = [NodeText.parse(text) for text in texts]
         self._book = read_address_book(file, epochs.charters.founding)
         self._presented: dict[tuple[str, int], NodeId] | None = None
@@ -84,9 +114,7 @@ class NodeLocator:
     async def opened(self, nodes: Sequence[Node], account: SigningKey) -> AsyncIterator[LedgerClient]:
         """Open a client. A command opens several, and only the first should wait for a node that is down."""
         epochs, nodes = self._epochs, sorted(nodes, key=self._unreachable.__contains__)
-        async with open_ledger(
-            epochs.charters.founding, nodes, account, now_s=lambda: clock.now_ms() / 1000, epochs=epochs
-        ) as ledger:
+        async with open_ledger(epochs.charters.founding, nodes, account, now_s=self._now_s, epochs=epochs) as ledger:
             try:
                 yield ledger
             finally:
@@ -96,6 +124,19 @@ class NodeLocator:
     def book(self) -> AddressBook:
         """What is known without asking a node."""
         return self._book.following(self._epochs.charters)
+
+    @property
+    def founding(self) -> VerifiedGenesis:
+        return self._epochs.charters.founding
+
+    def organisation(self, text: str) -> bytes:
+        """Return the id of the organisation with this name or id. Raises InvalidInput or Unavailable."""
+        if re.fullmatch(r"[0-9a-fA-F]{32}", text):
+            return bytes.fromhex(text)
+        with suppress(InvalidInput):
+            return self.book.named(text).organisation
+        self.refresh()
+        return self.book.named(text).organisation
 
     def nodes(self) -> list[Node]:
         """Return the nodes to use. An address without a name stands for the node there and all other validators.
@@ -253,7 +294,7 @@ class NodeLocator:
             elif key is not None and key in owners:
                 found.append(Node(*text.address, key))
             elif key is not None:
-                say(
+                self._warn(
                     f"warning: the node at {text.address} is not used, because its key {key.hex()} belongs to no "
                     f"member. If it is an observer that you trust, write {text.address}=ID with its node id"
                 )

@@ -1,0 +1,206 @@
+"""Remember what has been signed for each call id, so that a repeated call is never executed twice.
+
+A transaction is on disk before it is sent. Processes of one machine can share the file: each change is conditional, so
+that of two processes which sign for one id, both send the transaction of the first.
+"""
+
+import os
+import sqlite3
+import threading
+import time
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from p2pledger.chain.receipt import Executed
+from p2pledger.health.deployed.calls import ContractCall
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.storage.files import sync_folder
+
+FORMAT = 1
+IN_MEMORY_MAX = 20_000
+"""Without a file, a call that has a receipt is forgotten after this many later calls."""
+_WAIT_S = 30.0
+_SCHEMA = (
+    "CREATE TABLE chains (id BLOB PRIMARY KEY)",
+    "CREATE TABLE calls (id TEXT PRIMARY KEY, operation BLOB NOT NULL, attempts BLOB NOT NULL, executed BLOB, tx BLOB)",
+    "CREATE INDEX by_transaction ON calls (tx) WHERE tx IS NOT NULL",
+    f"PRAGMA user_version = {FORMAT}",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class JournalEntry:
+    """One call."""
+
+    id: str
+    operation: ContractCall
+    attempts: tuple[bytes, ...]
+    """The signed transactions that may execute it (`client.submission.Attempts`)."""
+    executed: Executed | None
+    """Its receipt, which was verified before it was stored."""
+
+
+class CallJournal:
+    """The calls of one application on one chain. All methods block, are thread-safe, and raise StoreError."""
+
+    def __init__(self, path: Path | None, chains: Sequence[bytes]) -> None:
+        """Open or create the file, or keep the calls in memory. Raises ConfigError.
+
+        `chains` has the chain's id, and then that of the chain which it continues, if any.
+        """
+        self.path, self._chains = path, chains
+        self._store: sqlite3.Connection | None = None
+        self._lock = threading.Lock()
+        with _registry_lock:
+            _journals.add(self)
+        try:
+            with self._connection():
+                pass
+        except StoreError as error:
+            raise ConfigError(f"{error}; check that its folder exists and is writable") from error
+
+    def get(self, call_id: str) -> JournalEntry | None:
+        """Return the call with this id, or None."""
+        with self._connection() as store:
+            return _entry(store, "id", call_id)
+
+    def by_transaction(self, transaction: bytes) -> JournalEntry | None:
+        """Return the call that this transaction has executed, or None."""
+        with self._connection() as store:
+            return _entry(store, "tx", transaction)
+
+    def add(self, call_id: str, operation: ContractCall) -> JournalEntry:
+        """Store a call unless its id is taken, and return the call that has the id."""
+        with self._connection() as store:
+            row = (call_id, encode(operation), encode(()))
+            number = store.execute("INSERT OR IGNORE INTO calls VALUES (?, ?, ?, NULL, NULL)", row).lastrowid
+            if self.path is None and number is not None and number % 1_000 == 0:
+                store.execute("DELETE FROM calls WHERE rowid <= ? AND tx IS NOT NULL", (number - IN_MEMORY_MAX,))
+            return _existing(store, call_id)
+
+    def replace_attempts(self, call_id: str, old: Sequence[bytes], new: Sequence[bytes]) -> tuple[bytes, ...]:
+        """Durably replace a call's attempts if they are still `old`, and return those that are stored now."""
+        with self._connection() as store:
+            store.execute("PRAGMA synchronous = FULL")
+            try:
+                change = (encode(tuple(new)), call_id, encode(tuple(old)))
+                store.execute("UPDATE calls SET attempts = ? WHERE id = ? AND attempts = ? AND tx IS NULL", change)
+            finally:
+                store.execute("PRAGMA synchronous = NORMAL")  # A power cut may lose any other change without harm.
+            return _existing(store, call_id).attempts
+
+    def settle(self, call_id: str, executed: Executed) -> None:
+        """Store a call's verified receipt."""
+        with self._connection() as store:
+            change = (encode(executed), executed.receipt.transaction, call_id)
+            store.execute("UPDATE calls SET executed = ?, tx = ? WHERE id = ?", change)
+
+    def close(self) -> None:
+        """Close the file. A journal in memory is lost."""
+        with self._lock:
+            self._disconnect()
+
+    def _disconnect(self) -> None:
+        if self._store is not None:
+            self._store.close()
+            self._store = None
+
+    @contextmanager
+    def _connection(self) -> Iterator[sqlite3.Connection]:
+        try:
+            with self._lock:
+                self._store = self._store or self._connect()
+                yield self._store
+        except (sqlite3.Error, OSError) as error:
+            raise StoreError(f"the call journal {self.path} cannot be used: {error}") from error
+
+    def _connect(self) -> sqlite3.Connection:
+        if self.path is not None:
+            with suppress(FileExistsError):
+                os.close(os.open(self.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
+                sync_folder(self.path.parent)
+        store = sqlite3.connect(self.path or ":memory:", _WAIT_S, isolation_level=None, check_same_thread=False)
+        try:
+            with store:
+                store.execute("BEGIN IMMEDIATE")
+                self._check_or_create(store)
+            _use_write_ahead_log(store)
+        except BaseException:
+            store.close()
+            raise
+        return store
+
+    def _check_or_create(self, store: sqlite3.Connection) -> None:
+        (found,) = store.execute("PRAGMA user_version").fetchone()
+        if store.execute("SELECT 1 FROM sqlite_master").fetchone() is None:
+            for statement in _SCHEMA:
+                store.execute(statement)
+        elif found != FORMAT:
+            raise ConfigError(f"{self.path} is not a call journal of format {FORMAT}; a newer release may have made it")
+        known = {chain for (chain,) in store.execute("SELECT id FROM chains")}
+        if known and known.isdisjoint(self._chains):
+            raise ConfigError(f"the call journal {self.path} belongs to another chain; use a new file for this one")
+        store.execute("INSERT OR IGNORE INTO chains VALUES (?)", self._chains[:1])
+
+
+def _use_write_ahead_log(store: sqlite3.Connection) -> None:
+    """Switch the journal mode. SQLite does not wait for its lock here, and several workers may start at once."""
+    deadline = time.monotonic() + _WAIT_S
+    while True:
+        try:
+            store.execute("PRAGMA journal_mode = WAL")
+            store.execute("PRAGMA synchronous = NORMAL")
+            return
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
+                raise
+            time.sleep(0.01)
+
+
+def _entry(store: sqlite3.Connection, column: str, value: str | bytes) -> JournalEntry | None:
+    query = f"SELECT id, operation, attempts, executed FROM calls WHERE {column} = ?"  # noqa: S608
+    row = store.execute(query, (value,)).fetchone()
+    if row is None:
+        return None
+    call_id, operation, attempts, executed = row
+    return JournalEntry(
+        call_id,
+        decode(ContractCall, operation, len(operation)),
+        decode(tuple[bytes, ...], attempts, len(attempts)),
+        None if executed is None else decode(Executed, executed, len(executed)),
+    )
+
+
+def _existing(store: sqlite3.Connection, call_id: str) -> JournalEntry:
+    entry = _entry(store, "id", call_id)
+    assert entry is not None, "a call stays in the journal until it has a receipt"
+    return entry
+
+
+# SQLite's locks break if a child inherits an open database, so files are closed before a fork and reopened on use.
+
+_journals = weakref.WeakSet[CallJournal]()
+_registry_lock = threading.Lock()
+_held: list[CallJournal] = []
+
+
+def _before_fork() -> None:
+    _registry_lock.acquire()
+    _held.extend(_journals)
+    for journal in _held:
+        journal._lock.acquire()
+        if journal.path is not None:
+            journal._disconnect()
+
+
+def _after_fork() -> None:
+    while _held:
+        _held.pop()._lock.release()
+    _registry_lock.release()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork)
