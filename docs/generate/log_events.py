@@ -25,6 +25,7 @@ _DAEMONS = (
     "portal",
     "medicines",
     "scim",
+    "api",
 )
 _METHODS = ("debug", "info", "warning", "error", "critical")
 

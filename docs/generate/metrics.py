@@ -17,7 +17,7 @@ _HEADINGS = ["Metric", "Type", "Labels", "Meaning"]
 
 
 def page() -> list[str]:
-    """List the metrics of node, vault service and gateway."""
+    """List the metrics of node, vault service, gateway and HTTP API."""
     node = make_metrics()
     node.node_info.labels("", "", "")  # A metric shows its labels only once it has a sample.
     with TemporaryDirectory() as empty:
@@ -36,7 +36,10 @@ def page() -> list[str]:
         table(_HEADINGS, vault),
         "## Gateway",
         "The ops port is `ops_listen`.",
-        table(_HEADINGS, _gateway_rows()),
+        table(_HEADINGS, _declared_rows("gateway")),
+        "## HTTP API",
+        "The ops port is `--ops-listen`.",
+        table(_HEADINGS, _declared_rows("api")),
     ]
 
 
@@ -47,9 +50,9 @@ def _rows(collector: Collector) -> Iterator[list[str]]:
         yield _row(name, metric.type, labels, metric.documentation)
 
 
-def _gateway_rows() -> Iterator[list[str]]:
-    """Read the gateway's metrics from its source, because only a running gateway has a registry."""
-    for _, call in source.calls("gateway"):
+def _declared_rows(package: str) -> Iterator[list[str]]:
+    """Read a service's metrics from its source, because only a running service has a registry."""
+    for _, call in source.calls(package):
         if any(keyword.arg == "registry" for keyword in call.keywords) and call.args:
             kind = ast.unparse(call.func).lower()
             if kind in ("gauge", "counter", "histogram"):

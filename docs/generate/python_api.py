@@ -11,6 +11,7 @@ from docs.generate import source
 from docs.generate.markdown import code, one_line, paragraphs, table
 
 _MODULES = (
+    *("sdk.blocking", "aio", "sdk.target", "sdk.session", "sdk.results"),
     *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
     *("client.contracts", "client.rows", "contracts.testing", "contracts.faults"),
     *("wallet.keyring", "wallet.consents", "wallet.consent_client", "wallet.consent_entries", "wallet.consent_effects"),
@@ -28,7 +29,8 @@ def page() -> list[str]:
     exported = ", ".join(f"`{name}`" for name in import_module("p2pledger.client").__all__)
     blocks = [
         "# Python API",
-        "These are the modules that programs use to read and write the ledger, and to test contracts. Coroutines run "
+        "These are the modules that programs use to read and write the ledger, and to test contracts. Applications "
+        "start with [the Python library](library.md). Coroutines outside `p2pledger.aio` run "
         "under [trio](https://trio.readthedocs.io). What a program can submit is listed in "
         "[Operations and events](operations.md).",
         f"`p2pledger.client` exports the most common names: {exported}.",

@@ -69,6 +69,7 @@ SECTIONS = {
         TopLevelCommand(
             "provisioning", "services.scim:provisioning", "Receive staff from an identity provider, over SCIM."
         ),
+        TopLevelCommand("api", "services.api:api", "Serve deployed contracts to applications, over HTTP."),
         TopLevelCommand("portal", "services.portal:portal", "Run the web portal for patients and staff."),
     ),
     "Applications": (

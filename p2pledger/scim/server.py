@@ -1,8 +1,6 @@
 """Serve the SCIM endpoints over HTTP."""
 
 import json
-import signal
-import ssl
 from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
@@ -10,7 +8,6 @@ from urllib.parse import urlsplit
 
 import structlog
 import trio
-from anycorn.config import Config as ServerConfig
 from scim2_server.requests import ScimRequest
 from scim2_server.responses import ScimResponse
 from starlette.applications import Starlette
@@ -19,10 +16,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from p2pledger.custodian.service.database import Tables
-from p2pledger.http.server import listen, serve_on
+from p2pledger.http.service import open_service, serve_until_signal
 from p2pledger.node.config import Address
-from p2pledger.node.systemd import run_watchdog, tell
-from p2pledger.primitives.errors import ConfigError
 from p2pledger.scim.endpoints import ScimEndpoints, error_response
 
 BODY_BYTES_MAX = 16 * 1024 * 1024
@@ -71,25 +66,5 @@ async def _read_body(request: Request) -> bytes | ScimResponse:
 
 async def serve_scim(app: Starlette, address: Address, certificate: Path | None) -> None:
     """Serve until SIGTERM or SIGINT, and then finish the requests in progress. Raises ConfigError."""
-    config, stopping = ServerConfig(), trio.Event()
-    config.bind, config.accesslog, config.errorlog, config.include_server_header = [str(address)], None, None, False
-    if certificate is not None:
-        config.certfile = config.keyfile = str(certificate)
-    try:
-        config.create_ssl_context()
-    except (OSError, ssl.SSLError) as error:
-        raise ConfigError(f"{certificate} is not a PEM file with a certificate and its key: {error}") from error
-    try:
-        listeners = await listen(config)
-    except OSError as error:
-        raise ConfigError(f"cannot listen on {address}: {error.strerror or error}") from error
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async with trio.open_nursery() as watching:
-            watching.start_soon(run_watchdog)
-            async with trio.open_nursery() as serving:
-                urls = await serving.start(serve_on, listeners, app, config, stopping)
-                log.info("scim_started", listen=urls[0])
-                await anext(signals)
-                tell("STOPPING=1")
-                stopping.set()
-            watching.cancel_scope.cancel()
+    service = await open_service(address, certificate)
+    await serve_until_signal(service, app, trio.Event(), lambda url: log.info("scim_started", listen=url))

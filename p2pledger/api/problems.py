@@ -1,0 +1,97 @@
+"""Report errors as problem details (RFC 9457). Programs decide by `code`, and `detail` is for people."""
+
+from collections.abc import Mapping
+
+from starlette.responses import JSONResponse, Response
+
+from p2pledger.client.contracts import ContractUpgraded
+from p2pledger.primitives.errors import (
+    Code,
+    ConfigError,
+    Declined,
+    InvalidInput,
+    P2PLedgerError,
+    Refused,
+    Rejected,
+    StoreError,
+    Unavailable,
+)
+from p2pledger.sdk.results import CallIdReused, OutcomeUnknown
+
+MEDIA_TYPE = "application/problem+json"
+PROBLEMS = {
+    "invalid-request": (400, "A parameter, a header or the body is wrong."),
+    "unauthenticated": (401, "The token is missing, unknown or revoked."),
+    "forbidden": (403, "The token does not allow this."),
+    "key-not-allowed": (403, "The chain does not allow the API's own key to do this."),
+    "not-found": (404, "There is no such route, contract, action, table, index or call."),
+    "no-such-row": (404, "It is proven that the table has no row with this key."),
+    "method-not-allowed": (405, "The route does not have this method."),
+    "too-slow": (408, "The body did not arrive in time."),
+    "declined": (409, "The contract refused the call, and nothing changed."),
+    "contract-changed": (409, "The contract was upgraded or retired, and the call changed nothing."),
+    "refused": (409, "The chain refused the call, and nothing changed."),
+    "events-archived": (410, "The nodes no longer have the blocks at this cursor."),
+    "too-large": (413, "The body is too large."),
+    "not-json": (415, "The body must have the type application/json."),
+    "key-reused": (422, "The idempotency key belongs to a different call."),
+    "too-many": (429, "There are too many requests at once, or too many calls were refused recently."),
+    "internal-error": (500, "The API has a bug."),
+    "bad-node": (502, "The nodes gave an answer that is wrong or cannot be verified."),
+    "unavailable": (503, "The nodes or the API's files are unavailable. This request has sent no call."),
+    "outcome-unknown": (504, "The call may have executed. Repeat it with its idempotency key, or look it up."),
+}
+"""The status and meaning of each code."""
+_REJECTIONS = {
+    **dict.fromkeys((Code.E_ROLE, Code.E_UNKNOWN_SENDER, Code.E_SUSPENDED), "key-not-allowed"),
+    Code.E_FORMAT: "invalid-request",
+    Code.E_NOT_FOUND: "events-archived",
+    Code.E_QUOTA: "too-many",
+}
+
+
+class Problem(P2PLedgerError):
+    """An error that is sent to the client. `members` are further members of its JSON object."""
+
+    def __init__(self, code: str, detail: str = "", **members: str) -> None:
+        self.status, self.title = PROBLEMS[code]
+        super().__init__(detail or self.title)
+        self.code, self.members = code, members
+
+    @property
+    def body(self) -> dict[str, object]:
+        return {"status": self.status, "code": self.code, "title": self.title, "detail": str(self), **self.members}
+
+    def response(self, headers: Mapping[str, str] | None = None) -> Response:
+        """Return the HTTP response."""
+        usual = {"WWW-Authenticate": "Bearer"} if self.status == 401 else {}
+        if self.status in (429, 503, 504):
+            usual["Retry-After"] = "1"
+        return JSONResponse(self.body, self.status, {**usual, **(headers or {})}, MEDIA_TYPE)
+
+
+def problem_of(error: P2PLedgerError, **members: str) -> Problem:
+    """Convert an error to a problem whose status says who is at fault."""
+    match error:
+        case Problem():
+            return error
+        case Declined():
+            return Problem("declined", str(error), **members)
+        case ContractUpgraded():
+            return Problem("contract-changed", str(error), **members)
+        case Refused():
+            return Problem("refused", f"{error.code.name}: {error.code.advice}", **members)
+        case OutcomeUnknown():
+            return Problem("outcome-unknown", error.reason, **members)
+        case CallIdReused():
+            return Problem("key-reused", str(error), **members)
+        case Rejected():
+            return Problem(_REJECTIONS.get(error.code, "bad-node"), str(error), **members)
+        case InvalidInput():
+            return Problem("invalid-request", str(error), **members)
+        case Unavailable():
+            return Problem("unavailable", str(error), **members)
+        case StoreError() | ConfigError():
+            return Problem("unavailable", "the API cannot use its files; its log has the reason", **members)
+        case _:
+            return Problem("bad-node", str(error), **members)

@@ -1,0 +1,93 @@
+"""Run the HTTP API with its ops port."""
+
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+
+import structlog
+import trio
+from prometheus_client import CollectorRegistry, Gauge
+
+from p2pledger import __version__
+from p2pledger.api.app import api_app
+from p2pledger.api.handlers import Handlers
+from p2pledger.api.tokens import TokenFile
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.requests import FAULTS, reason
+from p2pledger.http.service import open_service, serve_until_signal
+from p2pledger.network.api import AccountReply, GetAccount
+from p2pledger.node.config import Address
+from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
+from p2pledger.primitives.errors import ConfigError
+from p2pledger.sdk.journal import CallJournal
+from p2pledger.sdk.session import open_session
+from p2pledger.sdk.target import Target
+
+_CHECK_S = 5.0
+_GRACE_S = 20.0
+"""How long calls in progress may take after SIGTERM. One that is cut off can be repeated with its idempotency key."""
+_log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class ApiSettings:
+    """Where the API keeps its files, and where it listens."""
+
+    folder: Path
+    listen: Address
+    ops_listen: Address
+    certificate: Path | None = None
+
+
+async def serve_api(target: Target, settings: ApiSettings) -> None:
+    """Serve until SIGTERM or SIGINT, and then finish the requests in progress. Raises ConfigError."""
+    tokens, board, registry, stopping = TokenFile(settings.folder), HealthBoard(), CollectorRegistry(), trio.Event()
+    ready = Gauge("p2pledger_api_ready", "1 if the API can serve requests, as /readyz says.", registry=registry)
+    ready.set_function(lambda: board.read()[0].is_ready)
+    with (
+        closing(CallJournal(settings.folder / "calls.db", target.chains)) as journal,
+        OpsServer(settings.ops_listen, board, registry) as ops,
+    ):
+        service = await open_service(settings.listen, settings.certificate)
+        service.config.graceful_timeout = _GRACE_S
+        async with open_session(target, journal) as session, trio.open_nursery() as watching:
+            watching.start_soon(_watch, session.client, tokens, board)
+            app = api_app(Handlers(session, stopping), tokens, registry)
+            await serve_until_signal(
+                service, app, stopping, lambda url: _log.info("api_started", listen=url, ops=ops.port)
+            )
+            watching.cancel_scope.cancel()
+
+
+async def _watch(client: LedgerClient, tokens: TokenFile, board: HealthBoard) -> None:
+    while True:
+        troubles = {"tokens": _token_trouble(tokens), "ledger": "no node answers in time"}
+        with trio.move_on_after(4 * _CHECK_S):
+            troubles["ledger"] = await _ledger_trouble(client)
+        checks = {name: not trouble for name, trouble in troubles.items()}
+        board.post(HealthFacts(checks, {"version": __version__}, [*filter(None, troubles.values())]))
+        await trio.sleep(_CHECK_S if all(checks.values()) else 1.0)
+
+
+def _token_trouble(tokens: TokenFile) -> str:
+    try:
+        tokens.find("")
+    except ConfigError as error:
+        return str(error)
+    return ""
+
+
+async def _ledger_trouble(client: LedgerClient) -> str:
+    """Return why calls would fail, or "" if a node is ready and the chain knows our key."""
+    trouble = ""
+    async for node in client.in_turn():
+        try:
+            if not (await client.status(node)).is_ready:
+                trouble = f"{node} is not ready; run 'p2pledger doctor' there"
+            elif (await client.ask_one(node, GetAccount(0), AccountReply)).identity is None:
+                trouble = "the API's key is not registered; check --wallet and --at"
+            else:
+                return ""
+        except FAULTS as error:
+            trouble = reason(node, error)
+    return trouble
