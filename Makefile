@@ -20,14 +20,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := simulate-all mutants model-short model test-pages privacy gateway-faults gateway-peers renewals orders observers long-processes first-step released-programs \
+EXTENDED := applications simulate-all mutants model-short model test-pages privacy gateway-faults gateway-peers renewals orders observers long-processes first-step released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages npm-package system-tools test-pages screenshots requirements clean
+.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -274,6 +274,19 @@ gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath b
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
 	$(PYTEST) --group peers
 
+$(VENV)/.fastapi: $(VENV)/.runtime requirements/fastapi.txt
+	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/fastapi.txt
+	@touch $@
+
+# An environment of their own, because pytest would load Schemathesis as a plugin in every run.
+build/applications/.tools: requirements/applications.txt
+	test -x build/applications/venv/bin/python || $(PYTHON) -m venv build/applications/venv
+	build/applications/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r $<
+	@touch $@
+
+applications: $(VENV)/.dev build/applications/.tools  ## the library and the HTTP API on four nodes: examples, one shared key, Jupyter, Schemathesis; needs Go, curl and jq
+	$(PY) -m pytest -q tests/applications --group applications
+
 mutants: $(VENV)/.dev  ## every seeded defect is noticed, by its test and by simulation
 	$(PYTEST) $(BY_TEST) --group mutants
 	$(PY) -m tests.mutants.run --jobs $(WORKERS)
@@ -327,7 +340,7 @@ packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debi
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)
-	for f in runtime gateway pages package dev bench remote fuzz model peers native docs; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-strip-extras --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
+	for f in runtime gateway pages package dev bench remote fuzz model peers native docs fastapi applications; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-strip-extras --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
 	$(PYTHON) packages/plain_pins.py requirements/*.txt
 
 clean:  ## remove what the targets made

@@ -22,6 +22,7 @@ GROUPS = {
     "model": 1,
     "releases": 1,
     "orders": 1,
+    "applications": 0,
     "bench-guard": 0,
     "browser": 0,
     "cometbft": 0,

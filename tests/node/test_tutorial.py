@@ -61,10 +61,12 @@ def prepared_clone(folder: Path) -> Path:
     (folder / ".venv" / "bin").mkdir(parents=True)
     for name in ("Makefile", "requirements", "p2pledger", "examples"):
         (folder / name).symlink_to(ROOT / name)
-    (folder / ".venv" / ".runtime").touch()
-    program = folder / ".venv" / "bin" / "p2pledger"
-    program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m p2pledger "$@"\n')
-    program.chmod(0o755)
+    for stamp in (".runtime", ".fastapi"):
+        (folder / ".venv" / stamp).touch()
+    for name, arguments in (("p2pledger", "-m p2pledger"), ("python", "")):
+        program = folder / ".venv" / "bin" / name
+        program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {arguments} "$@"\n')
+        program.chmod(0o755)
     return folder
 
 

@@ -1,0 +1,1 @@
+"""The library for applications, the HTTP API and their guide, against real nodes."""
