@@ -12,7 +12,6 @@ from p2pledger.api.problems import MEDIA_TYPE, PROBLEMS
 from p2pledger.api.values import INTEGER, Schema, Schemas, object_schema, reference
 from p2pledger.contracts.listing import filters
 from p2pledger.contracts.program import Function, Program
-from p2pledger.contracts.values import ACCESS, CALL
 from p2pledger.sdk.calls import CALL_ID
 from p2pledger.sdk.events import CURSOR, NOW
 from p2pledger.sdk.session import AFTER, ROWS_AT_ONCE
@@ -38,7 +37,7 @@ def describe(name: str, version: int, program: Program) -> dict[str, Any]:
     for index, schema in program.indexes.items():
         paths[f"{base}/indexes/{index}/rows"] = {"get": _rows(index, schema.table, program, schemas)}
     paths |= _events(base) | _lookups()
-    rows = [schemas.output(row) for row in program.rows.values() if row not in (CALL, ACCESS)]
+    rows = [schemas.output(program.rows[row]) for row in sorted(program.events)]
     return {
         "openapi": "3.0.3",
         "info": {"title": f"The contract {name}", "version": str(version)},
