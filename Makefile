@@ -284,7 +284,8 @@ build/applications/.tools: requirements/applications.txt
 	build/applications/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r $<
 	@touch $@
 
-applications: $(VENV)/.dev build/applications/.tools  ## the library and the HTTP API on four nodes: examples, one shared key, Jupyter, Schemathesis; needs Go, curl and jq
+applications: $(VENV)/.dev $(VENV)/.pages build/applications/.tools  ## the library, the HTTP API and the npm package on four nodes: examples, one shared key, Jupyter, Schemathesis; needs Go, curl, jq and Chromium
+	$(PY) web/build.py --with-tests
 	$(PY) -m pytest -q tests/applications --group applications
 
 mutants: $(VENV)/.dev  ## every seeded defect is noticed, by its test and by simulation

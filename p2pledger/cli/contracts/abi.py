@@ -33,7 +33,7 @@ def abi(connection: Connection, name: str, language: str, file: Path | None) -> 
 
     \b
     Example:
-      p2pledger contract abi beds --format ts > beds.ts
+      p2pledger contract abi beds --format ts
     """
     from p2pledger.contracts.abi import abi_of
     from p2pledger.contracts.typescript import typescript_of
