@@ -4,7 +4,7 @@ from collections.abc import Callable, Container
 from functools import cache
 from typing import Annotated, Any, NamedTuple
 
-from msgspec import Meta
+from msgspec import Meta, ValidationError
 from msgspec.msgpack import Decoder
 
 from p2pledger.contracts.limits import INT_MAX, INT_MIN, ITEMS_MAX, WORD_MAX
@@ -124,6 +124,23 @@ def stored_decoder_of(kind: Type) -> Callable[[bytes], Any]:
         return _decode_untyped
     fit = cache(lambda: _fitter(kind))
     return lambda data: fit()(_decode_untyped(data))
+
+
+def exact_or_stored_decoder_of(kind: Type) -> Callable[[bytes], Any]:
+    """Return the decoder for a table of language version 1, whose price does not include fitting each row.
+
+    Such a program still meets rows with later fields: a policy's `holds` keeps judging the accesses that it has
+    admitted, also after an upgrade.
+    """
+    exact = decoder_of(kind)
+
+    def decode(data: bytes) -> Any:
+        try:
+            return exact(data)
+        except ValidationError:
+            return stored_decoder_of(kind)(data)
+
+    return decode
 
 
 _decode_untyped = Decoder().decode

@@ -8,7 +8,7 @@ from p2pledger.contracts.program import Program
 from p2pledger.contracts.sorting import sorted_size
 from p2pledger.contracts.tables import ForeignSchema, IndexSchema, Order, TableSchema
 from p2pledger.contracts.tree import Tree
-from p2pledger.contracts.values import Type, decoder_of, sequence_of, stored_decoder_of
+from p2pledger.contracts.values import Type, exact_or_stored_decoder_of, sequence_of, stored_decoder_of
 
 _CONTRACT_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
@@ -32,7 +32,7 @@ def check_table(tree: Tree, program: Program) -> TableSchema:
 
 def _schema(name: str, key: Tree, value: Tree, program: Program) -> TableSchema:
     key_type, value_type = _key_type(key, program), resolve_type(value, program)
-    decode = decoder_of(value_type) if program.language == 1 else stored_decoder_of(value_type)
+    decode = exact_or_stored_decoder_of(value_type) if program.language == 1 else stored_decoder_of(value_type)
     return TableSchema(key_type, value_type, name.encode() + tables.ROWS, decode)
 
 

@@ -9,6 +9,8 @@ from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.execution.ledger import id16
 from tests.unit.health.deployed_world import Chain
+from tests.unit.health.policy_world import Governed
+from tests.unit.health.test_restrictions import upgraded
 from tests.unit.health.world import BERG
 
 OLD = """class Licence(NamedTuple):
@@ -73,6 +75,18 @@ def test_a_policy_reads_a_contract_and_denies_once_that_is_retired():
         decisions.append(chain.ask(f"access {is_valid}"))
     chain.adopt("licensing", Retire())
     assert [*decisions, chain.ask("retired")] == [Code.E_POLICY, Code.OK, Code.E_POLICY]
+
+
+def test_an_access_is_held_to_the_policy_that_admitted_it_after_an_upgrade_has_added_a_field():
+    source = OLD + f"@holds\ndef f(a: Access) -> None: require(licences[Id(bytes.fromhex('{DOCTOR.hex()}'))].valid, '')"
+    world = upgraded(Governed())
+    world.policy("licensed", source)
+    assert world.call(BERG, "licensed", "put", DOCTOR, True) == Code.OK
+    access = world.read()
+    world.policy("licensed", source.replace("valid: bool\nlic", "valid: bool\n    reviews: int = 0\nlic"))
+    for is_valid, code in [(True, Code.OK), (False, Code.E_POLICY)]:
+        assert world.call(BERG, "licensed", "put", DOCTOR, is_valid) == Code.OK
+        assert world.release(access) == code
 
 
 def test_indexes_and_trees_count_against_the_quota_and_leave_nothing_behind():
