@@ -61,8 +61,8 @@ class Table(dict[K, V], Generic[K, V]):
     Other contracts may read a table that is `public`.
     """
 
-    def __init__(self, *rows: Any, public: bool = False) -> None:
-        super().__init__(*rows)
+    def __init__(self, *rows: Any, public: bool = False, **named: V) -> None:
+        super().__init__(*rows, **named)
 
 
 class OrderedTable(Table[K, V]):

@@ -256,3 +256,7 @@ def test_nested_values_are_written_and_read_on_the_command_line():
     assert value == (((1, True), (2, False)), (3, 4))
     assert parse_value(format_value(with_field_names(value, rows["Both"])), rows["Both"]) == value
     assert parse_key("a,-1,J1100", rows["Key"]) == ("a", -1, "J1100")
+
+
+def test_in_plain_python_a_table_takes_its_rows_as_a_dict_does():
+    assert contracts.Table[str, int]({"a": 1}, b=2, public=True) == {"a": 1, "b": 2}
