@@ -135,7 +135,7 @@ def row(connection: Connection, name: str, table: str, key: str) -> None:
     connection.session.show({"exists": value is not None, **shown, "proven at": height})
 
 
-@contract.command()
+@contract.command("list-rows")
 @click.argument("name")
 @click.argument("source", metavar="TABLE_OR_INDEX")
 @click.argument("values", nargs=-1, metavar="[VALUE]...")
@@ -144,7 +144,7 @@ def row(connection: Connection, name: str, table: str, key: str) -> None:
     "--after", type=bytes.fromhex, metavar="POSITION", help="Continue at the position that an earlier run has printed."
 )
 @with_connection
-def rows(
+def list_rows(
     connection: Connection, name: str, source: str, values: tuple[str, ...], limit: int | None, after: bytes | None
 ) -> None:
     """List the rows of a table, by their keys or by an index, each one proven.
@@ -154,7 +154,7 @@ def rows(
 
     \b
     Example:
-      p2pledger contract rows claims by_insurer "Mutual Health Insurance"
+      p2pledger contract list-rows claims by_insurer "Mutual Health Insurance"
     """
     from p2pledger.cli.contracts.display import describe_row
     from p2pledger.client.contracts import open_contract
