@@ -134,6 +134,11 @@ def language_of(root: Tree) -> int:
     return root.value if isinstance(root.value, int) else 1
 
 
+def is_first_language(data: bytes) -> bool:
+    """Tell whether a valid program has language version 1, without decoding it. Its root then has no value."""
+    return data.partition(encode("module"))[2].startswith(encode(None))
+
+
 def encode_tree(root: Tree) -> bytes:
     """Encode a program, without checking it."""
     return encode(FlatTree(1, tuple(Node(one.kind, one.value, len(one.children)) for one in root.walk())))

@@ -70,6 +70,14 @@ def test_every_log_is_verified_or_the_reader_is_told_to_upgrade(consortium: Cons
             assert found[: len(own)] == [one.access_id.hex() for one in own]
 
 
+@pytest.mark.parametrize("words", ["show organs", "events organs --from 1:0 --count 2", "call organs withdraw"])
+def test_the_third_release_is_told_to_upgrade_for_a_contract_of_the_second_language(
+    consortium: Consortium, words: str
+) -> None:
+    result = Command("City", f"contract {words}").run(consortium, "0.3.0")
+    assert (result.status, UPGRADE in result.err) == (4, True), result.err
+
+
 def test_an_expired_access_is_not_held_against_its_validator(consortium: Consortium) -> None:
     access, pid = RELEASED_ACCESS.hex(), consortium.chain.people["ann"].did.hex()
     assert UPGRADE in consortium.library("0.2.0", "audit_release", access)["refused"]

@@ -51,6 +51,8 @@ class ReleasedClients:
         self._note(session, request)
         if isinstance(request, api.GetConsents):
             return await self._consents(session, request)
+        if isinstance(request, api.GetState | api.GetCurrent) and session.program.reads <= third_release.VERSION:
+            third_release.require_known_language(request.key, self.engine.executor.state)
         reply = await self.handle(session, request)
         if isinstance(reply, api.BlockReply):
             reply = _block_for(session.program.reads, reply)

@@ -15,6 +15,8 @@ from p2pledger.execution.governance import CastVote, Propose, Ready
 from p2pledger.execution.proposals import RulesChange
 from p2pledger.health import event_versions, state_keys
 from p2pledger.health.access.log import decode_line
+from p2pledger.health.deployed import catalogue
+from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.key_release import release_log
 from p2pledger.health.registry import decode_event
@@ -138,6 +140,17 @@ async def test_a_block_has_the_events_of_the_clients_version(node: Served, monke
     monkeypatch.setitem(event_versions.EVENT_TAGS, 3, event_versions.EVENT_TAGS[2])  # as if version 4 had added it
     assert await node.answer(request) == fork.older
     assert await node.answer(request, node.session(4)) == fork.newer
+
+
+@pytest.mark.parametrize("ask", [api.GetState, api.GetCurrent])
+async def test_the_third_release_is_told_to_upgrade_for_a_program_of_the_second_language(node: Served, ask) -> None:
+    older, newer = (
+        ask(1, deployed_keys.program(catalogue.deployment_of(name, node.chain.state).program))
+        for name in ("authorisations", "organs")
+    )
+    assert (await node.answer(older)).value and (await node.answer(newer, node.session(4))).value
+    with pytest.raises(Rejected, match=r"E_UNKNOWN_KIND.*upgrade this program"):
+        await node.answer(newer)
 
 
 async def test_a_deeper_proof_is_refused_to_the_second_release_alone(locked: Served) -> None:
