@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger.client import contracts
 from p2pledger.client.contracts import ContractFault, open_contract
-from p2pledger.client.feed import open_feed
+from p2pledger.client.feed import START, open_feed
 from p2pledger.client.links import Node
 from p2pledger.client.rows import check_page
 from p2pledger.contracts.faults import Source
@@ -18,7 +18,8 @@ from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.changes import Deploy, Retire
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.network.contract_api import GetRows, RowsReply
+from p2pledger.network.contract_api import FollowContract, GetRows, RowsReply
+from p2pledger.network.feed_api import FeedReply
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.codec import encode
@@ -212,6 +213,22 @@ def test_a_reader_of_all_contracts_gets_no_event_about_people_and_none_of_a_poli
             assert (await anext(feed)).event.row == "Taken"
 
     live([north, south], WALL_START_MS, story)
+
+
+def test_a_subscription_to_a_contract_that_could_never_deliver_is_refused(tmp_path):
+    (home,) = founded(tmp_path, ["North"])
+
+    async def story(running, ledger):
+        await deploy(ledger)
+        patient = await joined(running, home, 1, "patient")
+        for contract in ("queue", None):
+            with pytest.raises(Rejected, match="contract readers grant"):
+                async with followed(running, patient, contract) as events:
+                    await anext(events)
+        with pytest.raises(Rejected, match="ask for the topic"):
+            await ledger.ask_unverified(FollowContract(0, START, ("access",), None, "queue"), FeedReply)
+
+    live([home], WALL_START_MS, story)
 
 
 def test_nodes_take_the_same_first_entry_from_memory_from_disk_and_from_a_snapshot(tmp_path):

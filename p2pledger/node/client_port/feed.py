@@ -174,11 +174,13 @@ class Feed:
         return min(self.history.executed, self.tip())
 
     def _reader(self, account: AccountKey, request: Subscribe, version: int) -> _Reader:
-        """Return what to send to a subscriber. Raises Rejected(E_ROLE)."""
+        """Return what to send to a subscriber. Raises Rejected with E_ROLE, or E_FORMAT if nothing could match."""
         state, topics = self.history.state, frozenset(request.topics)
         contract = request.contract if isinstance(request, FollowContract) else None
-        is_staff = queries.role_of(account, state) not in ("organisation", "patient", queries.STRANGER)
-        if not is_staff or topics != {"contract"} or request.pid is not None:
+        if contract is not None and ("contract" not in topics or request.pid is not None):
+            raise Rejected(Code.E_FORMAT, "to follow a contract, ask for the topic `contract` and name no patient")
+        is_for_contracts = contract is not None or (topics == {"contract"} and request.pid is None)
+        if not is_for_contracts or queries.role_of(account, state) == "organisation":
             return _Reader(topics, self._about(account, request), version, contract)
         may_read = cache(partial(readers.may_read, account, time_ms=self.now_ms(), state=state))
         if not may_read(contract):
