@@ -2,6 +2,7 @@
 
 import io
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from p2pledger.health.deployed.changes import Deploy, Retire
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader
 from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.network.contract_api import FollowContract, GetRows, RowsReply
-from p2pledger.network.feed_api import FeedReply
+from p2pledger.network.feed_api import Cursor, FeedReply
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.codec import encode
@@ -196,20 +197,27 @@ def test_a_reader_gets_the_rows_events_and_faults_of_its_contract_until_the_gran
     live([home], WALL_START_MS, story)
 
 
-def test_a_reader_of_all_contracts_gets_no_event_about_people_and_none_of_a_policy(tmp_path):
+def test_a_reader_of_all_contracts_learns_of_every_change_but_gets_no_event_about_people_or_from_a_policy(tmp_path):
     north, south = founded(tmp_path, ["North", "South"])
 
     async def story(running, ledger):
         service, member = await joined(running, north, 1, "service"), ledger.as_account(north.office().account)
         await deploy(ledger)
-        await member.submit(CastVote(1, True), CredentialIssue(service.did, "claims", bytes(32), 0, 2**50))
+        mixed = await member.submit(CastVote(1, True), CredentialIssue(service.did, "claims", bytes(32), 0, 2**50))
         await contracts.propose(ledger, "vip", Deploy("policy", translate(POLICY), 0))
-        await member.submit(CastVote(2, True))
+        await deploy(ledger, "other")
+        await member.submit(CastVote(2, True), CastVote(3, True))
         await (await open_contract(ledger, "vip")).call("flag", OWNER)
         await (await filled(ledger)).call("take", OWNER)
         transport = MemoryTransport(running.network, "feed")
         nodes = [Node("North", 7421, north.node)]
-        async with open_feed(north.founding, nodes, service.signing, ["contract"], transport=transport) as feed:
+        follow = partial(open_feed, north.founding, nodes, service.signing, ["contract"], transport=transport)
+        after = Cursor(mixed.executed.receipt.height, mixed.executed.receipt.index + 1)
+        with pytest.raises(Rejected, match=f"a contract has changed .* resume from {after}"):
+            async with follow() as feed:
+                await anext(feed)
+        async with follow(after) as feed:
+            assert [(await anext(feed)).event.version for _ in ("vip", "other")] == [1, 1]
             assert (await anext(feed)).event.row == "Taken"
 
     live([north, south], WALL_START_MS, story)

@@ -63,6 +63,7 @@ class _Entry:
     persons: frozenset[Bytes16 | None]
     """Everybody that the transaction's events are about, including events that the feed does not report."""
     is_only_about_contracts: bool
+    """Whether a reader may see it whole. A call is alone in its transaction, and every deployment is public."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +78,9 @@ class _Reader:
     """For a reader of contracts, who may see nothing else: tells whether it may read the one with this name."""
 
     def wants(self, entry: _Entry) -> bool:
-        """Tell whether to send a transaction. A contract's events are proven only together with all others in it."""
-        if not any(map(self._wants, entry.told)):
-            return False
-        if self.may_read is None:
-            return True
-        return entry.is_only_about_contracts and all(self.may_read(told.contract) for told in entry.told)
+        """Tell whether a transaction has an event for this subscriber."""
+        asked = filter(self._wants, entry.told)
+        return any(self.may_read is None or self.may_read(told.contract) for told in asked)
 
     def _wants(self, told: _FeedEvent) -> bool:
         is_asked = not told.topics.isdisjoint(self.topics) and self.person in (None, told.person)
@@ -226,6 +224,10 @@ class Feed:
         items: list[FeedItem] = []
         room = ITEM_BYTES_MAX
         for entry in entries:
+            if reader.may_read is not None and not entry.is_only_about_contracts:
+                if items:
+                    break
+                raise _unprovable_change(entry)
             item = self._item(entry, reader)
             room -= sum(map(len, item.executed.known)) + 32 * len(item.proof.path) + 128
             if items and room < 0:
@@ -243,6 +245,16 @@ class Feed:
             events = tuple(told.data for told in entry.told if told.person == reader.person)
         events = events_for(reader.version, events)
         return FeedItem(Executed(executed.receipt, events), events == executed.known, self.proof(executed))
+
+
+def _unprovable_change(entry: _Entry) -> Rejected:
+    """Return the refusal for a contract's change whose proof would show a reader the transaction's other events."""
+    height, index = entry.executed.receipt.height, entry.executed.receipt.index
+    return Rejected(
+        Code.E_ROLE,
+        f"a contract has changed at position {Cursor(height, index)}, in a transaction that only members may see; "
+        f"open the contract again, and resume from {Cursor(height, index + 1)}",
+    )
 
 
 def _matching(entries: Sequence[_Entry], index: int, reader: _Reader) -> list[_Entry]:
