@@ -5,7 +5,7 @@ but it no longer changes while a writer thread stores it. Once that write is dur
 snapshot that includes the frozen layer. The overlay never closes a snapshot; whoever opened it must.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from p2pledger.state.memory import CachingView, Get, StateCache
@@ -165,7 +165,7 @@ class BlockDraft(CachingView):
 
 
 def merged(
-    changes: list[tuple[bytes, bytes | None]], below: Iterator[tuple[bytes, bytes]]
+    changes: Iterable[tuple[bytes, bytes | None]], below: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
     """Merge changes into an ascending sequence of entries. A change replaces an equal key, and None deletes it."""
     entry = next(below, None)

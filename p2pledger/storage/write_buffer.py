@@ -8,7 +8,8 @@ The buffer is too large to copy, so it changes in place. Each flush keeps the ol
 taken before it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from threading import Lock
 from typing import Any, NamedTuple
 
@@ -29,6 +30,8 @@ LEAVING_MAX = 2_048
 """The most rows moved to the tables in one transaction, apart from the rest of the last shard. In a large table each
 row dirties its own page, and LMDB never releases the memory that it has used for dirty pages.
 """
+SLICE = 512
+"""The rows that a scan copies at a time. One shard can hold all rows of a contract, and a client asks for one page."""
 
 Rows = OrderedMap[bytes | None]
 
@@ -154,14 +157,26 @@ class WriteBufferVersion:
 
     def range(self, prefix: bytes, start: bytes) -> list[tuple[bytes, bytes | None]]:
         """Return (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
-        with self._waiting.lock:
-            shards = self._waiting.shards.range(prefix[:SHARD])
-            found = {key: value for _, rows in shards for key, value in rows.range(prefix, start)}
-            undone = []
-            version: WriteBufferVersion | None = self
-            while version is not None and version.undo is not None:
-                undone.append(version.undo.range(prefix, start))
-                version = version.next
-        for changes in reversed(undone):
-            found.update(changes)
-        return sorted((key, value) for key, value in found.items() if value is not ABSENT)
+        return list(self.scan(prefix, start))
+
+    def scan(self, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the same entries as `range`. Within one shard, copy them only as they are asked for."""
+        most = SLICE if len(prefix) >= SHARD else None
+        while True:
+            with self._waiting.lock:
+                slices = [list(islice(rows.scan(prefix, start), most)) for rows in self._layers(prefix)]
+            end = min((one[-1][0] for one in slices if len(one) == most), default=None)
+            found = {key: value for one in slices for key, value in one if end is None or key <= end}
+            yield from sorted((key, value) for key, value in found.items() if value is not ABSENT)
+            if end is None:
+                return
+            start = end[len(prefix) :] + b"\0"
+
+    def _layers(self, prefix: bytes) -> list[Rows]:
+        """Return all that may have rows of this version under a prefix. A later layer overrides an earlier one."""
+        undone = []
+        version: WriteBufferVersion | None = self
+        while version is not None and version.undo is not None:
+            undone.append(version.undo)
+            version = version.next
+        return [*(rows for _, rows in self._waiting.shards.range(prefix[:SHARD])), *reversed(undone)]

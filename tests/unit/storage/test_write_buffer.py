@@ -4,6 +4,7 @@ import lzma
 import subprocess
 import sys
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -11,10 +12,11 @@ from p2pledger.engine.ports import StateFlush
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import Height
 from p2pledger.state.view import Writes
+from p2pledger.storage import write_buffer
 from p2pledger.storage.audit import audit_state
 from p2pledger.storage.environment import Environment
 from p2pledger.storage.state_store import LOG, STATE, LmdbStateStore
-from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, TURN, WriteBuffer
+from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, SLICE, TURN, WriteBuffer
 from tests.interfaces.chains import CHAIN
 
 RECORDED_ROOT = bytes.fromhex("f5f16e6e98059ef4d2fb313e787e102c0ff443737ac71efd2281798e610d2d4f")
@@ -110,6 +112,42 @@ def test_a_version_keeps_what_later_ones_change() -> None:
     assert between.range(b"", b"keep1") == [(b"keep1", b"2"), (b"keep2", None), (b"keep3", b"3")]
     assert between.get(b"gone1") is ABSENT
     assert waiting.newest.range(b"", b"") == []
+
+
+def test_a_scan_copies_a_slice_at_a_time_and_keeps_its_version_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_buffer, "SLICE", 3)
+    random, keys = Random(1), [b"rows%d" % number for number in range(60)]
+
+    def some() -> Writes:
+        return {key: random.choice([None, random.randbytes(1)]) for key in random.sample(keys, 20)}
+
+    waiting = WriteBuffer({})
+    for _ in range(20):
+        waiting.repeat(some(), ())
+        version, start = waiting.newest, random.choice([b"", b"2", b"31"])
+        expected = sorted(
+            (key, value) for key in keys if key >= b"rows" + start and (value := version.get(key)) is not ABSENT
+        )
+        found = []
+        for entry in version.scan(b"rows", start):
+            found.append(entry)
+            waiting.follow(some(), 2**30)
+        assert found == expected != []
+
+
+def test_the_first_rows_of_a_scan_cost_the_same_however_many_follow() -> None:
+    class Counted(dict):
+        reads = 0
+
+        def __getitem__(self, key):
+            self.reads += 1
+            return super().__getitem__(key)
+
+    waiting = WriteBuffer({b"rows%d" % number: b"" for number in range(10 * SLICE)})
+    shard = waiting.shards.values[b"rows"]
+    shard.values = Counted(shard.values)
+    assert next(waiting.newest.scan(b"rows", b"")) == (b"rows0", b"")
+    assert shard.values.reads == SLICE
 
 
 def test_the_log_stays_short_on_a_chain_that_writes_the_same_key_again_and_again(tmp_path: Path) -> None:
