@@ -10,15 +10,19 @@ from p2pledger.contracts.program import Program
 from p2pledger.contracts.tables import ForeignSchema, TableSchema
 from p2pledger.contracts.values import Type
 
+_Compared = set[tuple[str, str]]
+"""The names of old and new rows that have been compared. A proposal's price does not cover that for every table."""
+
 
 def upgrade_obstacles(old: Program, new: Program) -> Iterator[str]:
     """Yield what keeps `new` from taking over the rows of `old`, each with what to do about it."""
+    compared: _Compared = set()
     for name, before in old.tables.items():
         after = new.tables.get(name)
         if after is None:
             yield f"an upgrade must keep the table {name}, even if nothing uses it any more"
             continue
-        for found in (*_key_differences(before.key, after.key), *_table_changes(before, after)):
+        for found in (*_key_differences(before.key, after.key), *_table_changes(before, after, compared)):
             yield f"table {name}: {found}"
     for name, index in old.indexes.items():
         kept = new.indexes.get(name)
@@ -29,19 +33,21 @@ def upgrade_obstacles(old: Program, new: Program) -> Iterator[str]:
             yield f"the new index {name} would lack the rows that {index.table} has already; index a new table"
 
 
-def _table_changes(before: TableSchema, after: TableSchema) -> Iterator[str]:
+def _table_changes(before: TableSchema, after: TableSchema, compared: _Compared) -> Iterator[str]:
     if before.is_public and not after.is_public:
         yield "it must stay public, because other contracts may read it"
     if before.order != after.order:
         yield "it cannot become or cease to be an OrderedTable, or change its `per`; add a new table"
-    yield from _value_changes(before.value, after.value, "its value")
+    yield from _value_changes(before.value, after.value, "its value", compared)
 
 
-def _value_changes(old: Type, new: Type, what: str) -> Iterator[str]:
-    if old == new:
+def _value_changes(old: Type, new: Type, what: str, compared: _Compared) -> Iterator[str]:
+    if (old.name, new.name) in compared or old == new:
         return
+    if old.fields and new.fields:
+        compared.add((old.name, new.name))
     if old.is_tuple and new.is_tuple:
-        yield from _value_changes(old.parts[0], new.parts[0], f"an item of {what}")
+        yield from _value_changes(old.parts[0], new.parts[0], f"an item of {what}", compared)
     elif not old.fields or not new.fields:
         yield f"{what} was {old} and is now {new}; keep the type, and add a new field or table"
     elif new.fields[: len(old.fields)] != old.fields:
@@ -50,7 +56,7 @@ def _value_changes(old: Type, new: Type, what: str) -> Iterator[str]:
         yield f"{new} {found}; keep the fields {', '.join(old.fields)} in this order, and add new ones after them"
     else:
         for field, was_type, now_type in zip(old.fields, old.parts, new.parts, strict=False):
-            yield from _value_changes(was_type, now_type, f"{new}.{field}")
+            yield from _value_changes(was_type, now_type, f"{new}.{field}", compared)
         defaults = new.default_by_field
         for field in new.fields[len(old.fields) :]:
             if field not in defaults:

@@ -31,6 +31,8 @@ class IndexSchema(NamedTuple):
     places: tuple[tuple[bool, int], ...]
     """For each field, whether it belongs to the key rather than to the value, and its position there."""
     prefix: bytes
+    entry_bytes: int
+    """The most bytes of an entry after the prefix."""
 
     def entry(self, key: tuple[Any, ...], value: Any) -> bytes:
         """Return the key of a row's entry. `key` has the parts of the row's key."""

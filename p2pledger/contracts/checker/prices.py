@@ -17,9 +17,10 @@ def row_decoding_steps(kind: Type, language: int) -> int:
 
 
 def _fitting_steps(kind: Type) -> int:
+    """Count the rows and tuples in a value. This runs for every read in a program, so it skips a tuple's flat rows."""
     if kind.is_tuple:
-        return limits.FIT_STEPS + limits.ITEMS_MAX * _fitting_steps(kind.parts[0])
-    return limits.FIT_STEPS + sum(map(_fitting_steps, kind.parts)) if kind.parts else 0
+        return limits.FIT_STEPS * (1 + limits.ITEMS_MAX if kind.parts[0].fields else 1)
+    return limits.FIT_STEPS + sum([_fitting_steps(part) for part in kind.parts if part.parts]) if kind.parts else 0
 
 
 def argument_steps(inputs: Type) -> int:
@@ -51,9 +52,9 @@ def _upkeep_steps(table: TableSchema, entries: int) -> int:
     if not table.indexes and table.order is None:
         return 0
     steps = limits.READ_STEPS + (row_decoding_steps(table.value, 2) if table.indexes else 0)
+    key_parts = len(table.key_types)
     for index in table.indexes:
-        parts = (*index.types, *table.key_types)
-        steps += entries * (write_steps(sorted_size(parts)) + limits.PART_STEPS * len(parts))
+        steps += entries * (write_steps(index.entry_bytes) + limits.PART_STEPS * (len(index.types) + key_parts))
     if table.order is not None:
         node_bytes = sorted_size(table.key_types) + trie.CHILDREN_MAX
         steps += _tree_steps(table.order, 2) + trie.WRITES_MAX * write_steps(node_bytes)

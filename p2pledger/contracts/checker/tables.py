@@ -93,7 +93,7 @@ def check_index(tree: Tree, program: Program) -> IndexSchema:
             f"these fields and the table's key take {size} bytes, and the limit is {limits.ENTRY_BYTES_MAX}; "
             "index fewer fields"
         )
-    return IndexSchema(name, tuple(fields), types, places, tree.name().encode() + tables.ENTRIES)
+    return IndexSchema(name, tuple(fields), types, places, tree.name().encode() + tables.ENTRIES, size)
 
 
 def _place(field: Tree, table: TableSchema) -> tuple[bool, int]:
