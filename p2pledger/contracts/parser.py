@@ -147,6 +147,8 @@ def _definition(node: ast.stmt, rows: Container[str]) -> list[_Part]:
             kind in (*_TABLES, "Index") and kind not in rows
         ):
             return [(_index(call) if kind == "Index" else _table(kind, call))._replace(node=node, value=name)]
+        case ast.Assign([ast.Name()], ast.Subscript(ast.Name(kind), ast.Tuple()) as uncalled) if kind in _TABLES:
+            raise _Unsupported(uncalled, advice.DEFINITIONS[kind])
         case ast.Assign([ast.Name(name)], value):
             return [_Part(node, "constant", name, [_value(value)])]
         case ast.AnnAssign(ast.Name() as target, annotation, ast.expr() as value):

@@ -47,7 +47,11 @@ def check_value(tree: Tree, scope: Scope, expected: Type | None = None) -> Compi
 
 
 def _mismatch(expected: Type, found: Type) -> str:
-    hint = '; write a fixed code as `Code("J1100")`' if {expected.name, found.name} == {CODE.name, STR.name} else ""
+    hint = ""
+    if {expected, found} in ({CODE, STR}, {tuple_of(CODE), tuple_of(STR)}):
+        hint = '; write a fixed code as `Code("J1100")`'
+    elif expected == BOOL:
+        hint = "; write the test out, as in `number != 0`, `len(items) > 0` or `key in table`"
     return f"expected {expected}, but this is {found}{hint}"
 
 
@@ -141,6 +145,8 @@ def _item_at(tree: Tree, items: Compiled, index: Tree, scope: Scope) -> Compiled
 
 
 def _field_index(tree: Tree, row: Type) -> int:
+    if row.is_tuple:
+        raise tree.error(f"{row} has no fields; loop over it with `for`, or take one item with `items[0]`")
     if tree.value not in row.fields:
         raise tree.error(f"{row} has no field {tree.name()}; it has: {', '.join(row.fields) or 'none'}")
     return row.fields.index(str(tree.value))
@@ -221,6 +227,8 @@ def _table(tree: Tree, scope: Scope) -> TableSchema:
 def check_key(tree: Tree, index: Tree, scope: Scope) -> tuple[TableSchema, Compiled]:
     """Return the table that `tree` names, and `index` as a key of that table. The steps include encoding the key."""
     table = _table(tree, scope)
+    if table.key.fields and index.kind == "tuple":
+        raise index.error(f"this table's key is a row; write it as `{table.key}({', '.join(table.key.fields)})`")
     if not table.key.parts or table.key.fields:
         key = check_value(index, scope, table.key)
     elif index.kind == "tuple" and len(index.children) == len(table.key.parts):

@@ -172,3 +172,20 @@ def test_without_the_rows_only_the_places_that_the_action_can_reach_are_named():
     fault = describe_possible(interpreter.NO_ROW, "f", Sandbox(FAULTY).program, Source(FAULTY))
     assert [(place.line, place.table) for place in fault.places] == [(4, "fees"), (11, "plans"), (13, "plans")]
     assert str(fault).startswith("at one of these lines:\n    contract:4, in fee: ")
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("other = Table[Id, int]", "define a table as `cases = Table[Id, Case]()`"),
+        ("    x = queue[1, 2]", "write it as `Place(rank, number)`"),
+        ("    x = queue.first(1).rank", "take one item with `items[0]`"),
+        ("    if queue.first(1): return", "`len(items) > 0`"),
+        ("    x = code in ('A1', 'B2')", 'write a fixed code as `Code("J1100")`'),
+    ],
+)
+def test_a_habit_from_python_is_answered_with_what_to_write(line, advice):
+    head = "class Place(NamedTuple):\n    rank: int\n    number: int\nqueue = OrderedTable[Place, bool]()\n"
+    with pytest.raises(InvalidInput) as refused:
+        translate(f"{head}def f(code: Code) -> None:\n    y = 1\n{line}\n")
+    assert str(refused.value).startswith("contract:7:") and advice in str(refused.value)
