@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from p2pledger.contracts import Access, Call, Unmet
-from p2pledger.contracts.arguments import encode_arguments, encode_key, with_field_names
+from p2pledger.contracts.arguments import checked_value, encode_arguments, encode_key, with_field_names
 from p2pledger.contracts.checker import check
 from p2pledger.contracts.compatibility import foreign_obstacles, upgrade_obstacles
 from p2pledger.contracts.faults import Fault, Source, describe
@@ -90,6 +90,9 @@ class Sandbox:
         if self._is_retired:
             raise InvalidInput("this program is retired and takes no more calls")
         run, rows = Run(self._rows, b"", self._rows_of), self.program.rows
+        if self.program.language > 1:  # An Id of another length would garble the keys of indexes and ordered tables.
+            name, kind = next(iter(functions[0].parameters.items()))
+            first = checked_value(name, first, kind)
         try:
             for function in functions:
                 function(run, first, *function.decode_arguments(arguments))

@@ -260,3 +260,10 @@ def test_nested_values_are_written_and_read_on_the_command_line():
 
 def test_in_plain_python_a_table_takes_its_rows_as_a_dict_does():
     assert contracts.Table[str, int]({"a": 1}, b=2, public=True) == {"a": 1, "b": 2}
+
+
+def test_the_sandbox_refuses_a_caller_that_no_chain_could_have():
+    sandbox = Sandbox("q = OrderedTable[Id, int]()\n@action\ndef join(call: Call) -> None: q[call.caller] = 1")
+    for caller in (b"alice", "alice"):
+        with pytest.raises(InvalidInput, match="call must be Call: Expected `bytes`"):
+            sandbox.call("join", CALL._replace(caller=caller))
