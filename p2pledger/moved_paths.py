@@ -547,6 +547,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "vault.own_wire": ("vault.patient_wire",),
     # Paths of release 0.3.0
     "custodian.service.locks": ("store.file_locks", "store.locks"),
+    "cli.common.node_locator": ("sdk.node_locator",),
     "gateway.access": (),
     "gateway.auth": (),
     "gateway.backends": (),

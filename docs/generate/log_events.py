@@ -26,6 +26,7 @@ _DAEMONS = (
     "medicines",
     "scim",
     "store",
+    "api",
 )
 _METHODS = ("debug", "info", "warning", "error", "critical")
 

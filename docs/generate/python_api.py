@@ -11,14 +11,15 @@ from docs.generate import source
 from docs.generate.markdown import code, one_line, paragraphs, table
 
 _MODULES = (
+    *("sdk.blocking", "aio", "sdk.target", "sdk.session", "sdk.results"),
     *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
-    *("client.contracts", "contracts.testing"),
+    *("client.contracts", "client.rows", "contracts.testing", "contracts.faults"),
     *("wallet.keyring", "wallet.consents", "wallet.consent_client", "wallet.consent_entries", "wallet.consent_effects"),
     *("records.reader", "records.chart_index", "records.vault"),
     *("custodian.ingest.seal", "custodian.ingest.commit"),
     "primitives.errors",
     *("execution.contract", "sim.workload", "sim.campaign", "sim.plan", "sim.strategies"),
-    *("sim.history", "sim.script", "sim.failure", "sim.shrink"),
+    *("sim.history", "sim.script", "sim.failure", "sim.shrink", "sim.contracts", "sim.people"),
 )
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -28,7 +29,8 @@ def page() -> list[str]:
     exported = ", ".join(f"`{name}`" for name in import_module("p2pledger.client").__all__)
     blocks = [
         "# Python API",
-        "These are the modules that programs use to read and write the ledger, and to test contracts. Coroutines run "
+        "These are the modules that programs use to read and write the ledger, and to test contracts. Applications "
+        "start with [the Python library](library.md). Coroutines outside `p2pledger.aio` run "
         "under [trio](https://trio.readthedocs.io). What a program can submit is listed in "
         "[Operations and events](operations.md).",
         f"`p2pledger.client` exports the most common names: {exported}.",

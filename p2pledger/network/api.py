@@ -17,6 +17,7 @@ from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.moved import names_of
 from p2pledger.network import ledger_api
 from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
+from p2pledger.network.contract_api import FollowContract, GetRows, RowsReply
 from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
@@ -32,10 +33,12 @@ from p2pledger.network.ledger_api import Failure as Failure
 from p2pledger.network.ledger_api import GetAccount as GetAccount
 from p2pledger.network.ledger_api import GetBlock as GetBlock
 from p2pledger.network.ledger_api import GetCurrent as GetCurrent
+from p2pledger.network.ledger_api import GetNonceUse as GetNonceUse
 from p2pledger.network.ledger_api import GetOrganisations as GetOrganisations
 from p2pledger.network.ledger_api import GetState as GetState
 from p2pledger.network.ledger_api import Hello as Hello
 from p2pledger.network.ledger_api import InNameOf as InNameOf
+from p2pledger.network.ledger_api import NonceUseReply as NonceUseReply
 from p2pledger.network.ledger_api import OrganisationsReply as OrganisationsReply
 from p2pledger.network.ledger_api import Outcomes as Outcomes
 from p2pledger.network.ledger_api import ReceiptReply as ReceiptReply
@@ -196,8 +199,10 @@ Query: TypeAlias = (
     | GetState
     | GetCurrent
     | AffairsQuery
+    | GetRows
     | GetLog
     | GetAccount
+    | GetNonceUse
     | GetConsents
     | GetMergedConsents
     | GetConsentState
@@ -225,7 +230,7 @@ Query: TypeAlias = (
 """A request that submits no transaction and has exactly one reply."""
 Question: TypeAlias = Submit | Query
 """A request that has exactly one reply."""
-Request: TypeAlias = Question | Subscribe | SubmitMany | InNameOf
+Request: TypeAlias = Question | Subscribe | FollowContract | SubmitMany | InNameOf
 
 
 # Replies
@@ -352,8 +357,10 @@ Reply: TypeAlias = (
     | StateReply
     | CurrentReply
     | ValuesReply
+    | RowsReply
     | LogReply
     | AccountReply
+    | NonceUseReply
     | ConsentsReply
     | MergedConsentsReply
     | ConsentStateReply

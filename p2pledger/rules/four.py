@@ -13,7 +13,8 @@ from p2pledger.execution.governance import Governance, Periods, Ready
 from p2pledger.health.access import emergency_sequences
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.deployed.proposals import ContractVoting
+from p2pledger.health.deployed import readers
+from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
@@ -59,14 +60,18 @@ def _contracts(periods: Periods) -> Contracts:
         **granting.CONTRACTS,
         **proxy_contracts.CONTRACTS,
         **emergency_sequences.CONTRACTS,
+        **readers.CONTRACTS,
     }
 
 
 def _governance_contracts(periods: Periods) -> Contracts:
-    """Return the contracts for proposals and votes of version 3, with a `Ready` that waits for key shares."""
+    """Return the contracts for proposals and votes of version 3, with the newer contract language.
+
+    `Ready` also waits for key shares.
+    """
     governance = Governance(holder_rules.ProvingOrganisations(), periods)
-    voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready})
-    return {**three.governance_contracts(periods), Ready: voting.ready}
+    voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready}, language=2)
+    return {**three.governance_contracts(periods), ContractPropose: voting.propose, Ready: voting.ready}
 
 
 CONTRACTS: Contracts = _contracts(two.PERIODS)

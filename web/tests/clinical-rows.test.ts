@@ -9,6 +9,7 @@ import { dosagesText } from '../src/clinical/dosage'
 import { dateText, momentText, quantityText } from '../src/clinical/fhir'
 import { type SafeNode, safeTree } from '../src/clinical/html'
 import { medicinesOf, unlistedDoses } from '../src/clinical/medicines'
+import { attributedTitle } from '../src/clinical/patient-notes'
 import { criticalOf, linesOf, seriesOf, trendOf } from '../src/clinical/series'
 import { described, entriesFrom, recordOf, rowOf } from './entries'
 
@@ -301,4 +302,29 @@ test('a drug that was only dispensed or given is named beside the list', () => {
   )
   const orders = described(order({ medicationCodeableConcept: { text: 'Ramipril 5 mg' } }))
   expect(unlistedDoses(orders, doses).map((one) => one.title)).toEqual(['Enoxaparin', 'Baclofen'])
+})
+
+const HERS = { meta: { tag: coded('PATRPT', 'http://terminology.hl7.org/CodeSystem/v3-ObservationValue').coding } }
+const FROM_HER = { text: 'From the patient', tone: 'warning' }
+
+test("the results in a patient's own report are labelled as hers", () => {
+  const contained = [result('K', { valueInteger: 4, meta: { tag: [{ code: 'other' }] } })]
+  const [, inner] = described({ resourceType: 'DiagnosticReport', contained, ...HERS }).flatMap(withContained)
+  expect(inner!.badges).toContainEqual(FROM_HER)
+})
+
+test("a stop from the patient keeps its label's tone, by which the notes below the medicines choose labels", () => {
+  expect(described(order({ status: 'stopped', ...HERS }))[0]!.badges).toContainEqual(FROM_HER)
+})
+
+test("the patient's own record does not label an allergy as refuted", () => {
+  const allergy = { resourceType: 'AllergyIntolerance', code: { text: 'Penicillin' } }
+  const [recorded] = allergiesOf(described(allergy, { ...allergy, verificationStatus: coded('refuted'), ...HERS }))
+  expect(rowOf(recorded!)).not.toContain('Refuted')
+})
+
+test('the banner says that a denial of allergies comes from the patient', () => {
+  const denial = { resourceType: 'AllergyIntolerance', code: { text: 'No known allergies' } }
+  const titles = described(denial, { ...denial, ...HERS }).map(attributedTitle)
+  expect(titles).toEqual(['No known allergies', 'No known allergies (From the patient)'])
 })

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { openingsOf } from '../src/staff/openings'
+import { openingsOf, reasonsOf } from '../src/staff/openings'
 
 const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
   organisation: Uint8Array.of(organisation!),
-  reader: `Dr ${person}`,
+  person: Uint8Array.of(person!),
   pid: Uint8Array.of(pid!),
   dueMs: hour * 3_600_000,
 })
@@ -14,6 +14,18 @@ test("an opening has one reader's accesses to one patient within eight hours", (
   expect(openings.map((some) => some.map((one) => one.dueMs / 3_600_000))).toEqual([[0, 7], [1], [2], [3], [8, 9]])
 })
 
+test('two ids are one reader only if they belong to one account, whatever their names', () => {
+  const [namesake, other] = [1, 2].map((id) => ({ ...access(id), person: Uint8Array.of(id), reader: 'Anna Meier' }))
+  const sizes = (...subjects: (string | undefined)[]) =>
+    openingsOf([namesake!, other!].map((one, at) => ({ ...one, subject: subjects[at] }))).map((one) => one.length)
+  expect([sizes(), sizes('meier', 'meier2'), sizes('meier', 'meier')]).toEqual([[1, 1], [1, 1], [2]])
+})
+
 test('an opening fits into one transaction', () => {
   expect(openingsOf(Array.from({ length: 70 }, () => access(0))).map((one) => one.length)).toEqual([64, 6])
+})
+
+test('an opening has each different reason once', () => {
+  const opening = [1, 2, 1].map((one) => ({ reason: Uint8Array.of(one) }))
+  expect(reasonsOf(opening)).toEqual([Uint8Array.of(1), Uint8Array.of(2)])
 })

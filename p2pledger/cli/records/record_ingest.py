@@ -18,7 +18,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.deposits import Deposited
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import IngestContext
     from p2pledger.custodian.ingest.split_by_patient import Charts
+    from p2pledger.fhir.spans import ExtractedResource
     from p2pledger.records.vault import Vault
     from p2pledger.store.locks import Locks
     from p2pledger.wallet.keyring import Patient
@@ -39,6 +40,11 @@ WITHOUT_RELEASE = click.option(
     "--without-release",
     is_flag=True,
     help="Encrypt only for the custodian and the patient. Nobody else can ever read these records.",
+)
+YES = click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask whether records with a different FHIR id or identifier belong to the same patient.",
 )
 _LIST_HEADING = "left out,place\r\n"
 _FILES = click.Path(path_type=Path)
@@ -64,9 +70,7 @@ _FILES.name = "file"
 )
 @ONE_TIME
 @WITHOUT_RELEASE
-@click.option(
-    "--yes", is_flag=True, help="Do not ask whether records with a different FHIR id belong to the same patient."
-)
+@YES
 @with_connection
 def ingest(
     connection: Connection,
@@ -106,7 +110,9 @@ def ingest(
 
     _reject_both_modes(one_time, without_release)
     given = patients_given(patients, table)
-    charts = Charts(connection.home().layout.root, click.get_current_context().with_resource(_listing(list_file)))
+    source = server_named(source) if source else ""
+    on_left_out = click.get_current_context().with_resource(_listing(list_file))
+    charts = Charts(connection.home().layout.root, on_left_out, source)
     with progress_bar("reading") as report:
         charts.read(files, report)
     for warning in charts.missing_pages():
@@ -114,10 +120,9 @@ def ingest(
     chosen = _chosen(charts, given)
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
-    for name, (pid, _) in chosen.items():
-        _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
+    _confirm_patients(vault, charts, {name: pid for name, (pid, _) in chosen.items()}, source, yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
-    origin = replace(origin, source=server_named(source) if source else "")
+    origin = replace(origin, source=source)
     taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault), locks_of(connection))
 
     async def commit(ledger: "LedgerClient") -> None:
@@ -187,6 +192,16 @@ def report_heirs(heirs: "HeirRelabeller") -> None:
         )
 
 
+def _confirm_patients(vault: "Vault", charts: "Charts", pids: "Mapping[str, bytes]", source: str, yes: bool) -> None:
+    """Check each patient's records against the chart that they are to go into."""
+    described = set(charts.described)
+    for name, pid in pids.items():
+        identifying = charts.identifying(name)
+        if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
+            _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source), yes)
+        confirm_cda_patients(vault, pid, identifying, yes)
+
+
 def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
     """Describe why the records may belong to another person (a different FHIR id or server), or return None."""
     from p2pledger.fhir.identity import is_another
@@ -204,8 +219,19 @@ def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str
     return f"the chart of {pid.hex()} is about Patient/{was} so far, but these records are about {now}"
 
 
+def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", yes: bool) -> None:
+    """Ask about each CDA document that seems to be about somebody else, and warn if one cannot be checked."""
+    from p2pledger.custodian.ingest.cda_patients import check_cda_patients
+
+    found = check_cda_patients(vault, pid, items)
+    for message in found.unchecked:
+        say(f"warning: {message}")
+    for message in found.mismatches:
+        _confirm_same_patient(message, yes)
+
+
 def _confirm_same_patient(said: str | None, yes: bool) -> None:
-    """Ask before adding records of a different FHIR patient to a chart. Without a terminal, only warn."""
+    """Ask before adding records of a different patient to a chart. Without a terminal, only warn."""
     if said is None:
         return
     if yes or not sys.stdin.isatty():

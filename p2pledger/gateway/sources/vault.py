@@ -36,7 +36,7 @@ from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
-from p2pledger.gateway.sources.vault_links import VaultLinks
+from p2pledger.gateway.sources.vault_links import VaultLinks, source_server
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -165,10 +165,11 @@ class VaultReader:
         requester = await self._requester(query)
         kinds = ("Binary", "DocumentReference")  # A file that was stored by itself is listed as its document.
         open_records, is_within_limits = partial(self.sessions.open, requester), partial(gate.is_within_limits, query)
+        source = partial(source_server, requester)
         async with aclosing(self._patients_with(query, requester, kinds, identifier)) as patients:
             async for patient in patients:
                 readable = (await self._readable(query, requester, patient))[0]
-                files = VaultFiles(readable, open_records, is_within_limits, self.file_space)
+                files = VaultFiles(readable, open_records, source, is_within_limits, self.file_space)
                 if (found := await files.find(identifier)) is not None:
                     granted = self._grant(requester, found[0]).for_file(found[1], patient)
                     if (page := gate.select_granted(query, [granted])).records:

@@ -7,6 +7,7 @@ height are decoded once for all subscribers.
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cache, partial
 from typing import Protocol
 
 import trio
@@ -14,10 +15,15 @@ import trio
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor
+from p2pledger.execution.governance import ProposalMade, Voted
 from p2pledger.health import queries
+from p2pledger.health.deployed import readers
+from p2pledger.health.deployed.calls import ContractEmitted
+from p2pledger.health.deployed.changes import ContractChanged
 from p2pledger.health.event_topics import Topic, person_of, topics_of
 from p2pledger.health.event_versions import event_for, events_for
 from p2pledger.health.registry import decode_event
+from p2pledger.network.contract_api import FollowContract
 from p2pledger.network.feed_api import START_AHEAD_MAX, Cursor, FeedItem, FeedReply, Subscribe
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
@@ -45,6 +51,7 @@ class _FeedEvent:
     data: bytes
     topics: frozenset[Topic]
     person: Bytes16 | None
+    contract: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +62,8 @@ class _Entry:
     told: tuple[_FeedEvent, ...]
     persons: frozenset[Bytes16 | None]
     """Everybody that the transaction's events are about, including events that the feed does not report."""
+    is_only_about_contracts: bool
+    """Whether a reader may see it whole. A call is alone in its transaction, and every deployment is public."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +73,18 @@ class _Reader:
     topics: frozenset[Topic]
     person: Bytes16 | None
     version: int
+    contract: str | None = None
+    may_read: Callable[[str | None], bool] | None = None
+    """For a reader of contracts, who may see nothing else: tells whether it may read the one with this name."""
 
-    def wants(self, told: _FeedEvent) -> bool:
+    def wants(self, entry: _Entry) -> bool:
+        """Tell whether a transaction has an event for this subscriber."""
+        asked = filter(self._wants, entry.told)
+        return any(self.may_read is None or self.may_read(told.contract) for told in asked)
+
+    def _wants(self, told: _FeedEvent) -> bool:
         is_asked = not told.topics.isdisjoint(self.topics) and self.person in (None, told.person)
-        return is_asked and event_for(self.version, told.data) is not None
+        return is_asked and self.contract in (None, told.contract) and event_for(self.version, told.data) is not None
 
 
 class History(Protocol):
@@ -104,6 +121,8 @@ class Feed:
     demand: Callable[[Height], None] = lambda _: None
     """Raises Rejected for a block whose receipts this node no longer has."""
     quiet_s: float = QUIET_S
+    now_ms: Callable[[], int] = lambda: 0
+    """Returns the time at which a reader's credentials must be valid."""
     _digests: dict[Height, Sequence[_Entry]] = field(default_factory=dict)
     _digesting: trio.Lock = field(default_factory=trio.Lock)
 
@@ -123,7 +142,7 @@ class Feed:
         place = max(place, Cursor(self.first, 0), key=lambda one: (one.height, one.index))
         deadline, looked_through = trio.current_time() + self.quiet_s, 0
         while True:
-            reader = _Reader(frozenset(request.topics), self._about(account, request), version)
+            reader = self._reader(account, request, version)
             if place.height > self._tip():
                 if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
@@ -151,6 +170,20 @@ class Feed:
     def _tip(self) -> Height:
         """Return the last height that is both executed and durable here."""
         return min(self.history.executed, self.tip())
+
+    def _reader(self, account: AccountKey, request: Subscribe, version: int) -> _Reader:
+        """Return what to send to a subscriber. Raises Rejected with E_ROLE, or E_FORMAT if nothing could match."""
+        state, topics = self.history.state, frozenset(request.topics)
+        contract = request.contract if isinstance(request, FollowContract) else None
+        if contract is not None and ("contract" not in topics or request.pid is not None):
+            raise Rejected(Code.E_FORMAT, "to follow a contract, ask for the topic `contract` and name no patient")
+        is_for_contracts = contract is not None or (topics == {"contract"} and request.pid is None)
+        if not is_for_contracts or queries.role_of(account, state) == "organisation":
+            return _Reader(topics, self._about(account, request), version, contract)
+        may_read = cache(partial(readers.may_read, account, time_ms=self.now_ms(), state=state))
+        if not may_read(contract):
+            raise Rejected(Code.E_ROLE, readers.ADVICE)
+        return _Reader(topics, None, version, contract, may_read)
 
     def _about(self, account: AccountKey, request: Subscribe) -> Bytes16 | None:
         """Return the person whose events to report, or None for everybody. Raises Rejected(E_ROLE)."""
@@ -191,6 +224,10 @@ class Feed:
         items: list[FeedItem] = []
         room = ITEM_BYTES_MAX
         for entry in entries:
+            if reader.may_read is not None and not entry.is_only_about_contracts:
+                if items:
+                    break
+                raise _unprovable_change(entry)
             item = self._item(entry, reader)
             room -= sum(map(len, item.executed.known)) + 32 * len(item.proof.path) + 128
             if items and room < 0:
@@ -210,8 +247,18 @@ class Feed:
         return FeedItem(Executed(executed.receipt, events), events == executed.known, self.proof(executed))
 
 
+def _unprovable_change(entry: _Entry) -> Rejected:
+    """Return the refusal for a contract's change whose proof would show a reader the transaction's other events."""
+    height, index = entry.executed.receipt.height, entry.executed.receipt.index
+    return Rejected(
+        Code.E_ROLE,
+        f"a contract has changed at position {Cursor(height, index)}, in a transaction that only members may see; "
+        f"open the contract again, and resume from {Cursor(height, index + 1)}",
+    )
+
+
 def _matching(entries: Sequence[_Entry], index: int, reader: _Reader) -> list[_Entry]:
-    return [entry for entry in entries if entry.executed.receipt.index >= index and any(map(reader.wants, entry.told))]
+    return [entry for entry in entries if entry.executed.receipt.index >= index and reader.wants(entry)]
 
 
 def _entry(executed: Executed) -> _Entry | None:
@@ -219,6 +266,7 @@ def _entry(executed: Executed) -> _Entry | None:
         return None  # its personal data was pruned
     told: list[_FeedEvent] = []
     persons: set[Bytes16 | None] = set()
+    about_contracts = 0
     for data in executed.events:
         try:
             event = decode_event(data)
@@ -227,6 +275,8 @@ def _entry(executed: Executed) -> _Entry | None:
             continue
         person, topics = person_of(event), topics_of(event)
         persons.add(person)
+        about_contracts += isinstance(event, ContractEmitted | ContractChanged | ProposalMade | Voted)
         if topics:
-            told.append(_FeedEvent(data, topics, person))
-    return _Entry(executed, tuple(told), frozenset(persons)) if told else None
+            contract = event.name if isinstance(event, ContractEmitted | ContractChanged) else None
+            told.append(_FeedEvent(data, topics, person, contract))
+    return _Entry(executed, tuple(told), frozenset(persons), about_contracts == len(executed.events)) if told else None
