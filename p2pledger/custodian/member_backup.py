@@ -48,8 +48,8 @@ from p2pledger.vault.objects import DirectoryStore
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
-_NOT_FROM_GATEWAYS = ("exports", "*.db-locks", *(f"*.db{suffix}" for suffix in SIDE_FILES))
-"""Bulk exports hold records, which an erasure could not reach in a backup. SQLite's side files are temporary."""
+_NOT_FROM_GATEWAYS = ("exports", "*.db-locks", "*.partial", *(f"*.db{suffix}" for suffix in SIDE_FILES))
+"""Bulk exports hold records, which an erasure could not reach in a backup. The other files are temporary."""
 
 
 def made_ms(backup: Path) -> int:

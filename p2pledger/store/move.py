@@ -212,7 +212,7 @@ def _declare(connection: Connection, placement: Placement) -> None:
 
 
 def _partial(file: Path) -> Path:
-    return file.with_name(f"{file.name}.partial")
+    return file.with_suffix(".partial")
 
 
 def _server_of(folder: StoreFolder) -> Server:
