@@ -184,6 +184,13 @@ class Submitter(Asker):
     ) -> Receipt | None:
         """Send the newest attempt until one of them has a receipt. Return None if provably none of them ever will."""
         data, wait_s = attempts.signed[-1], self._patience.busy_first_s
+        body = parse(data).body
+        if (body.chain, body.sender) != (self.founding.chain, self.account):
+            # Only that key can learn the outcome. The same nonce under our key would be a second transaction.
+            raise Unavailable(
+                f"the transaction was signed with another key ({body.sender.hex()}) or before a chain recovery, so its "
+                "outcome is unknown; connect with that key, or check in the contract's rows whether it has executed"
+            )
         while True:
             try:
                 return await self.send(data)

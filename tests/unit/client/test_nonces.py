@@ -14,7 +14,7 @@ from p2pledger.chain.transaction import parse, sign
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.client.nonces import LANES, Lane
-from p2pledger.client.submission import Receipt
+from p2pledger.client.submission import Receipt, _UnstoredAttempts
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.network.api import (
@@ -30,13 +30,13 @@ from p2pledger.network.api import (
 from p2pledger.network.port import ClientSettings
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Nonce
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of, status_of
 from tests.unit.client.test_ledger import recorded
 from tests.unit.execution.ledger import key
-from tests.unit.health.world import BERG
+from tests.unit.health.world import BERG, TAL
 
 GATEWAY = key("gateway")
 
@@ -176,6 +176,27 @@ async def test_nodes_of_an_earlier_release_are_asked_only_what_they_know(chain, 
         await client.send(data)
         rival = sign(chain.chain, BERG, parse(data).body.nonce, client.expiry(), [recorded(2)])
         assert await client.look_up([rival]) is verdict
+
+
+async def test_a_stored_transaction_of_another_key_is_never_signed_again(chain):
+    """A program's wallet was replaced before it learned that its transaction had executed."""
+    data = sign(chain.chain, TAL, Nonce(900), chain.now_ms + 10_000, [recorded(1)])
+    chain.run(data)
+    chain.now_ms += 20_000
+    chain.tick()
+
+    async def expired(node, request):
+        if isinstance(request, Submit) and request.transaction == data:
+            raise Rejected(Code.E_TX_EXPIRED, "expired")
+        if isinstance(request, AwaitReceipt) and request.account != BERG.public:
+            raise Rejected(Code.E_ROLE, "only your own receipts")
+
+    node, attempts = MisbehavingNode(chain, expired), _UnstoredAttempts()
+    attempts.signed = [data]
+    async with client_of(chain, [node], BERG) as client:
+        with pytest.raises(Unavailable, match="signed with another key"):
+            await client.submit_once(attempts, recorded(1))
+    assert not node.submitted
 
 
 async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
