@@ -157,7 +157,8 @@ class Submitter(Asker):
                 await self.ask_unverified(GetAccount(_ID), AccountReply)  # An outage is not an open transaction.
             return fate
         question = AwaitReceipt(_ID, fate.body.sender, fate.body.nonce, True, int(self._patience.silence_s * 1000))
-        return await self.ask(question, ReceiptReply, lambda reply: self._verified(reply, fate))
+        receipt = await self.ask(question, ReceiptReply, lambda reply: self._verified(reply, fate))
+        return Verdict.OPEN if receipt.code == Code.E_NONCE else receipt
 
     async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:
         """Return a transaction signed with the next nonce, without submitting it."""
@@ -193,7 +194,11 @@ class Submitter(Asker):
             )
         while True:
             try:
-                return await self.send(data)
+                if (receipt := await self.send(data)).code != Code.E_NONCE:
+                    return receipt
+                # This receipt is not final: a late replay of an executed transaction gets it too.
+                self._links.pass_over(self._links.preferred)
+                raise Rejected(Code.E_NONCE, "its nonce was outside the window when it was ordered")
             except Rejected as error:
                 rejection, sent = error, parse(data)
             if rejection.code is Code.E_NONCE:

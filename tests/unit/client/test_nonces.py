@@ -199,6 +199,43 @@ async def test_a_stored_transaction_of_another_key_is_never_signed_again(chain):
     assert not node.submitted
 
 
+def pass_window(chain):
+    """Move the window of BERG past all its nonces so far, without using the next one."""
+    for step in (1, 2):
+        chain.run(sign(chain.chain, BERG, Nonce(600 * step), chain.now_ms + 60_000, [recorded(10 + step)]))
+    chain.tick()
+
+
+async def test_a_transaction_that_leaves_the_window_before_it_is_ordered_is_signed_again(chain):
+    async def overtaken(node, request):
+        if isinstance(request, Submit) and not node.submitted:
+            pass_window(chain)
+
+    async with client_of(chain, [MisbehavingNode(chain, overtaken), HonestNode(chain)], BERG) as client:
+        assert (await client.submit(recorded(1))).code == Code.OK
+
+
+async def test_the_receipt_of_a_late_replay_does_not_hide_a_success(chain):
+    """A transaction that is ordered again after its nonce has left the window gets a second receipt, with E_NONCE."""
+
+    async def replaying(node, request):
+        if isinstance(request, Submit) and not replays:
+            accepted = node.take_in(request)
+            pass_window(chain)
+            replays.extend(chain.run(request.transaction).receipts)
+            chain.tick()
+            return accepted
+        if isinstance(request, AwaitReceipt):
+            return ReceiptReply(request.id, replays[0], chain.evidence(replays[0]))
+        return None
+
+    replays, honest = [], HonestNode(chain)
+    async with client_of(chain, [MisbehavingNode(chain, replaying), honest], BERG) as client:
+        receipt = await client.submit(recorded(1))
+    assert replays[0].receipt.code == Code.E_NONCE
+    assert (receipt.code, receipt.executed.receipt.transaction) == (Code.OK, replays[0].receipt.transaction)
+
+
 async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
     async def high(node, request):
         return AccountReply(request.id, "organisation", Nonce(5_000), None) if isinstance(request, GetAccount) else None
