@@ -18,7 +18,15 @@ from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.client.validator_addresses import unlisted_validators
 from p2pledger.consensus.anchor import check_receipt
-from p2pledger.network.ledger_api import AwaitReceipt, GetNonceUse, NonceUseReply, ReceiptReply
+from p2pledger.network.ledger_api import (
+    AccountReply,
+    AwaitReceipt,
+    Failure,
+    GetAccount,
+    GetNonceUse,
+    NonceUseReply,
+    ReceiptReply,
+)
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
@@ -28,6 +36,10 @@ from p2pledger.primitives.ids import Height, Millis
 
 _WITHOUT_NONCE_USE = ("0.1.", "0.2.", "0.3.")
 """The releases that would end the session on `GetNonceUse`, and with it the client's other requests."""
+_NO_RECEIPT = "no receipt"
+"""What those releases say when a wait for a receipt times out."""
+_DURABLE_MS = 500
+"""They show a receipt only once its block is on disk, but the window as soon as the block has executed."""
 _PROOF_MS = 5_000
 
 
@@ -89,14 +101,24 @@ class NonceProofs:
             self._unlisted = []  # They did not suffice, so look their addresses up again next time.
 
     async def _use(self, node: Node, body: Body, wait_ms: int) -> NonceUseReply:
-        """Ask one node. A node of an earlier release can only name the transaction that has used the nonce."""
+        """Ask one node, with the requests that its release knows."""
         if node not in self._knows_request:
             if (await self._asker.ask_one(node, GetStatus(0), StatusReply)).version.startswith(_WITHOUT_NONCE_USE):
-                reply = await self._asker.ask_once(node, AwaitReceipt(0, body.sender, body.nonce, False, wait_ms))
-                used_by = reply.executed.receipt.transaction if isinstance(reply, ReceiptReply) else None
-                return NonceUseReply(0, used_by, None, used_by is None, Millis(0), Millis(0))
+                return await self._use_at_earlier_release(node, body, wait_ms)
             self._knows_request.add(node)
         return await self._asker.ask_one(node, GetNonceUse(0, body.nonce, wait_ms), NonceUseReply)
+
+    async def _use_at_earlier_release(self, node: Node, body: Body, wait_ms: int) -> NonceUseReply:
+        """Ask for the window first, and then for the receipt. A node that has archived it answers E_NOT_FOUND."""
+        next_nonce = (await self._asker.ask_one(node, GetAccount(0), AccountReply)).next_nonce
+        is_passed = body.nonce + limits.NONCE_WINDOW < next_nonce
+        question = AwaitReceipt(0, body.sender, body.nonce, False, max(wait_ms, _DURABLE_MS if is_passed else 0))
+        reply = await self._asker.ask_once(node, question)
+        if isinstance(reply, ReceiptReply) and reply.executed.receipt.code != Code.E_NONCE:
+            return NonceUseReply(0, reply.executed.receipt.transaction, None, False, Millis(0), Millis(0))
+        # E_BUSY alone could also mean that the node has not looked.
+        is_unused = isinstance(reply, ReceiptReply) or (isinstance(reply, Failure) and _NO_RECEIPT in reply.detail)
+        return NonceUseReply(0, None, None, not (is_passed and is_unused), Millis(0), Millis(0))
 
     async def _is_proven_rival(self, node: Node, data: bytes, attempts: Sequence[Transaction]) -> bool:
         """Tell whether `data` is the body of another transaction that has used up the nonce. Raises ProofError."""

@@ -236,6 +236,22 @@ async def test_the_receipt_of_a_late_replay_does_not_hide_a_success(chain):
     assert (receipt.code, receipt.executed.receipt.transaction) == (Code.OK, replays[0].receipt.transaction)
 
 
+@pytest.mark.parametrize(("is_archived", "verdict"), [(False, Verdict.LOST), (True, Verdict.OPEN)])
+async def test_nodes_of_an_earlier_release_show_that_the_window_has_passed_a_nonce(chain, is_archived, verdict):
+    async def released(node, request):
+        if isinstance(request, GetStatus):
+            return structs.replace(status_of(chain, request.id), version="0.3.0")
+        if isinstance(request, AwaitReceipt) and is_archived:
+            raise Rejected(Code.E_NOT_FOUND, "this node no longer has the receipt")
+        return None
+
+    async with client_of(chain, [MisbehavingNode(chain, released) for _ in range(2)], BERG) as client:
+        waiting = await client.sign(recorded(1))
+        assert await client.look_up([waiting]) is Verdict.OPEN
+        pass_window(chain)
+        assert await client.look_up([waiting]) is verdict
+
+
 async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
     async def high(node, request):
         return AccountReply(request.id, "organisation", Nonce(5_000), None) if isinstance(request, GetAccount) else None
