@@ -88,6 +88,13 @@ class NonceAllocator:
         async with self._lock:
             return self._allocate(self._lane.first_from(await self._start()))
 
+    async def catch_up(self) -> None:
+        """Skip the nonces that other clients have passed since the last report, before a series of `take`."""
+        async with self._lock:
+            if self._next is not None and trio.current_time() - self._reported_at > _CURRENT_S and await self._lags():
+                with suppress(Unavailable):  # Sending the transactions will report what is wrong with the nodes.
+                    self._next = max(await self._reported(), self._after)
+
     async def lease(self, collisions: int) -> Nonce:
         """Allocate a nonce for a transaction that is sent at once, and has collided this often. Then call `release`.
 

@@ -287,6 +287,7 @@ class Submitter(Asker):
             if told is not None:
                 told(place, outcome)
 
+        await self._numbers.catch_up()
         async with trio.open_nursery() as nursery:
             start = 0
             while start < len(operations):

@@ -252,6 +252,15 @@ async def test_nodes_of_an_earlier_release_show_that_the_window_has_passed_a_non
         assert await client.look_up([waiting]) is verdict
 
 
+async def test_a_bulk_submission_catches_up_with_other_clients_first(chain, monkeypatch):
+    """One node cannot prove that a passed nonce was never used, so the client must not sign with one."""
+    monkeypatch.setattr("p2pledger.client.nonces._CURRENT_S", 0.0)
+    async with client_of(chain, [HonestNode(chain)], BERG) as client:
+        await client.submit_all([[recorded(1)]])
+        pass_window(chain)
+        assert [getattr(one, "code", one) for one in await client.submit_all([[recorded(2)]])] == [Code.OK]
+
+
 async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
     async def high(node, request):
         return AccountReply(request.id, "organisation", Nonce(5_000), None) if isinstance(request, GetAccount) else None
