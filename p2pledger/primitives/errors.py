@@ -9,6 +9,10 @@ from enum import IntEnum
 class P2PLedgerError(Exception):
     """The base class of every error that this package raises on purpose."""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let errors pass between processes. By default, `pickle` would call `__init__` with the wrong arguments."""
+        return Exception.__new__, (type(self), *self.args), vars(self)
+
 
 class InvalidInput(P2PLedgerError):
     """The caller's input breaks a rule. The message names the value and the rule."""
