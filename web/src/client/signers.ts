@@ -59,10 +59,7 @@ async function readWallet(text: string, passphrase: string | undefined): Promise
 
 async function unseal(text: string, passphrase: string | undefined): Promise<Wallet> {
   if (!passphrase) throw new InvalidInput('this wallet is encrypted; pass its `passphrase`')
-  // The commands normalise a passphrase as in RFC 8265, whereas the portal takes it as it was typed.
-  for (const form of new Set([passphrase.normalize('NFC').replace(/\p{Zs}/gu, ' '), passphrase])) {
-    const wallet = await openWallet(text, form)
-    if (wallet) return wallet
-  }
+  const wallet = await openWallet(text, passphrase)
+  if (wallet) return wallet
   throw new InvalidInput('the passphrase does not open this wallet')
 }
