@@ -3,6 +3,7 @@ import type { AbiType } from '../src/client/abi'
 import { fromWire, toWire } from '../src/client/contract-values'
 import { InvalidInput } from '../src/client/errors'
 import { packSigned, unpackSigned } from '../src/client/signed-codec'
+import { parseId } from '../src/client/transactions'
 import { Semaphore } from '../src/client/waiting'
 import { hex, unhex } from '../src/core/bytes'
 import { ProofError } from '../src/core/errors'
@@ -74,6 +75,12 @@ test('a row gets the defaults of the fields that it lacks, and loses those of a 
 test('an Id may be a UUID', () => {
   const id = toWire('0123ABCD-0123-0123-0123-0123456789ab', 'Id', 'id', RULES)
   expect(fromWire(id, 'Id')).toBe('0123abcd0123012301230123456789ab')
+})
+
+test('only the key that has signed a call can look it up', () => {
+  const id = `${'ab'.repeat(32)}-17-01234567-${'cd'.repeat(8)}`
+  expect(parseId(id, unhex('cd'.repeat(32))).nonce).toBe(17)
+  expect(() => parseId(id, unhex('ce'.repeat(32)))).toThrow('another key has signed this call')
 })
 
 test('a task that is given up while it waits neither runs nor takes a place', async () => {

@@ -140,7 +140,7 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
    * may still run. Throws Declined, Refused or Superseded if the call is proven to have failed.
    */
   async lookUp(id: string, options: ReadOptions = {}): Promise<CallResult<Types> | null> {
-    const [call, signal] = [parseId(id), this.signal(options)]
+    const [call, signal] = [parseId(id, this.services.nodes.signer.account), this.signal(options)]
     const executed = await this.services.transactions.lookUp(call, signal)
     return executed && this.result(call, executed, signal)
   }

@@ -21,8 +21,8 @@ const VALID_MS = 600_000
 /** More calls at once would only wait in the portal, which passes on 50 frames a second for each visitor. */
 const IN_FLIGHT_MAX = 32
 const [PAUSE_MS_FIRST, PAUSE_MS_MAX] = [100, 2_000]
-const VERSION_DIGITS = 8
-const CALL_ID = new RegExp(`^([0-9a-f]{64})-([0-9]{1,15})-([0-9a-f]{${VERSION_DIGITS}})$`)
+const [VERSION_DIGITS, ACCOUNT_DIGITS] = [8, 16]
+const CALL_ID = new RegExp(`^([0-9a-f]{64})-([0-9]{1,15})-([0-9a-f]{${VERSION_DIGITS}})-([0-9a-f]{${ACCOUNT_DIGITS}})$`)
 
 /** A call that is signed. Both strings can be stored, and used by another process with the same key. */
 export interface SignedCall {
@@ -49,10 +49,14 @@ export interface Patience {
   readonly timeoutMs: number
 }
 
-/** Parse a call's id. Throws InvalidInput. */
-export function parseId(id: string): CallId {
-  const [, digits, nonce, version] = CALL_ID.exec(id) ?? []
+/** Parse the id of a call that `account` has signed. Throws InvalidInput. */
+export function parseId(id: string, account: Bytes): CallId {
+  const [, digits, nonce, version, signer] = CALL_ID.exec(id) ?? []
   if (!digits || !version) throw new InvalidInput('this is not the `id` of a call from `call` or `prepare`')
+  // Each key has its own nonces, so another key's call would seem to be superseded even if it has run.
+  if (signer !== hex(account).slice(0, ACCOUNT_DIGITS)) {
+    throw new InvalidInput('another key has signed this call; connect with that key to look it up')
+  }
   return { id, transaction: unhex(digits), nonce: Number(nonce), version }
 }
 
@@ -84,8 +88,9 @@ export class Transactions {
       const { chain, sender, nonce } = decodeBody(unpack(envelope.body))
       const { name, program } = decodeContractCall(row(unpack(envelope.operations))[0])
       if (equal(chain, this.nodes.founding.chain) && equal(sender, this.nodes.signer.account)) {
-        const id = `${hex(sha256(envelope.body))}-${nonce}-${hex(program).slice(0, VERSION_DIGITS)}`
-        return { ...parseId(id), signed, contract: name }
+        const [version, signer] = [hex(program).slice(0, VERSION_DIGITS), hex(sender).slice(0, ACCOUNT_DIGITS)]
+        const id = `${hex(sha256(envelope.body))}-${nonce}-${version}-${signer}`
+        return { ...parseId(id, sender), signed, contract: name }
       }
     } catch (error) {
       if (!(error instanceof ProofError)) throw error
