@@ -4,11 +4,13 @@ Every row is proven, and so is its place in the listing. That no row is missing 
 ordered table, whose tree the client walks as the node did. The state tree is sorted by hash, so it proves no range.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice, pairwise
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.requests import FAULTS
 from p2pledger.client.verify import Trusted, check_epoch_is_current, check_final, check_value, state_root_at
 from p2pledger.contracts.listing import Listing, Row
 from p2pledger.health.deployed import keys
@@ -17,6 +19,9 @@ from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.primitives.ids import Height
 
 __all__ = ["Row", "RowPage", "check_page", "fetch_page"]
+
+_WITHOUT_ROWS = ("0.1.", "0.2.", "0.3.")
+"""The releases that end the session on `GetRows`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +38,16 @@ class RowPage:
 
 async def fetch_page(ledger: LedgerClient, request: GetRows, listing: Listing, at_least: int) -> RowPage:
     """Return the first verified page that a node has from a checkpoint of the height `at_least` or later."""
-    return await ledger.ask(request, RowsReply, partial(check_page, ledger.epochs.charters, request, listing, at_least))
+    check = partial(check_page, ledger.epochs.charters, request, listing, at_least)
+    try:
+        return await ledger.ask(request, RowsReply, check)
+    except Unavailable as error:
+        version = ""
+        with suppress(*FAULTS):
+            version = (await ledger.status()).version
+        if version.startswith(_WITHOUT_ROWS):
+            raise Unavailable(f"listing rows needs a node of release 0.4.0 or later, not {version}") from error
+        raise
 
 
 def check_page(founding: Trusted, request: GetRows, listing: Listing, at_least: int, reply: RowsReply) -> RowPage:
