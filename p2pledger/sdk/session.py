@@ -82,6 +82,7 @@ class LedgerSession:
         `reader` is a role such as "physician", or an id of the given `kind`. No `compartments` means the whole chart.
         Sensitive records are left out unless `scope` covers them.
         """
+        _require_handles(compartments)
         patient, now_ms = self._owner("grant a consent"), await self._now_ms()
         if isinstance(reader, str):
             _require_word("a role", reader, Role)
@@ -128,6 +129,7 @@ class LedgerSession:
 
         A denial is not an error: check `is_allowed`. Without `compartments`, those on the card are requested.
         """
+        _require_handles([*compartments, *labels])
         _require_word("a purpose", purpose, Purpose)
         card, pid = (patient, patient.pid) if isinstance(patient, ConsentCard) else (None, patient)
         operation = consents.request_access(
@@ -232,6 +234,14 @@ async def open_session(target: Target, journal: CallJournal) -> AsyncIterator[Le
 def _require_word(what: str, word: str, allowed: Any) -> None:
     if word not in get_args(allowed):
         raise InvalidInput(f"{word!r} is not {what}; choose from {', '.join(get_args(allowed))}")
+
+
+def _require_handles(handles: Sequence[bytes]) -> None:
+    if not all(isinstance(one, bytes) and len(one) == 16 for one in handles):
+        raise InvalidInput(
+            "compartments and labels are lists of 16-byte handles, which the custodian gets from "
+            "'record list BATCH --compartments' and 'consent names'"
+        )
 
 
 def _milliseconds(duration: timedelta) -> int:
