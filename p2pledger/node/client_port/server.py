@@ -281,10 +281,10 @@ class Server(LedgerServer):
             return  # This adds proxies. A proof cannot leave out the conditions that a limited one may not see.
         if queries.may_read_state(session.account, key, state):
             return
-        if (contract := deployed_keys.contract_of(key)) is None:
-            raise Rejected(Code.E_ROLE, "only member organisations and the people it concerns may read this state")
-        if not readers.may_read(session.account, contract, self._latest_ms(), state):
-            raise Rejected(Code.E_ROLE, readers.ADVICE)
+        contract = deployed_keys.contract_of(key)
+        if contract is None or not readers.may_read(session.account, contract, self._latest_ms(), state):
+            advice = "only member organisations and the people it concerns may read this state"
+            raise Rejected(Code.E_ROLE, advice if contract is None else readers.ADVICE)
 
     async def _rows(self, session: Session, request: contract_api.GetRows) -> api.Reply:
         await self.receipts.seal_state()
