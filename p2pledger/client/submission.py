@@ -157,7 +157,8 @@ class Submitter(Asker):
                 await self.ask_unverified(GetAccount(_ID), AccountReply)  # An outage is not an open transaction.
             return fate
         question = AwaitReceipt(_ID, fate.body.sender, fate.body.nonce, True, int(self._patience.silence_s * 1000))
-        return await self.ask(question, ReceiptReply, lambda reply: self._verified(reply, fate))
+        receipt = await self.ask(question, ReceiptReply, lambda reply: self._verified(reply, fate))
+        return Verdict.OPEN if receipt.code == Code.E_NONCE else receipt
 
     async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:
         """Return a transaction signed with the next nonce, without submitting it."""
@@ -184,9 +185,20 @@ class Submitter(Asker):
     ) -> Receipt | None:
         """Send the newest attempt until one of them has a receipt. Return None if provably none of them ever will."""
         data, wait_s = attempts.signed[-1], self._patience.busy_first_s
+        body = parse(data).body
+        if (body.chain, body.sender) != (self.founding.chain, self.account):
+            # Only that key can learn the outcome. The same nonce under our key would be a second transaction.
+            raise Unavailable(
+                f"the transaction was signed with another key ({body.sender.hex()}) or before a chain recovery, so its "
+                "outcome is unknown; connect with that key, or check in the contract's rows whether it has executed"
+            )
         while True:
             try:
-                return await self.send(data)
+                if (receipt := await self.send(data)).code != Code.E_NONCE:
+                    return receipt
+                # This receipt is not final: a late replay of an executed transaction gets it too.
+                self._links.pass_over(self._links.preferred)
+                raise Rejected(Code.E_NONCE, "its nonce was outside the window when it was ordered")
             except Rejected as error:
                 rejection, sent = error, parse(data)
             if rejection.code is Code.E_NONCE:
@@ -275,6 +287,7 @@ class Submitter(Asker):
             if told is not None:
                 told(place, outcome)
 
+        await self._numbers.catch_up()
         async with trio.open_nursery() as nursery:
             start = 0
             while start < len(operations):

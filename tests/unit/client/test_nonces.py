@@ -14,7 +14,7 @@ from p2pledger.chain.transaction import parse, sign
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.client.nonces import LANES, Lane
-from p2pledger.client.submission import Receipt
+from p2pledger.client.submission import Receipt, _UnstoredAttempts
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.network.api import (
@@ -30,13 +30,13 @@ from p2pledger.network.api import (
 from p2pledger.network.port import ClientSettings
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Nonce
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of, status_of
 from tests.unit.client.test_ledger import recorded
 from tests.unit.execution.ledger import key
-from tests.unit.health.world import BERG
+from tests.unit.health.world import BERG, TAL
 
 GATEWAY = key("gateway")
 
@@ -176,6 +176,89 @@ async def test_nodes_of_an_earlier_release_are_asked_only_what_they_know(chain, 
         await client.send(data)
         rival = sign(chain.chain, BERG, parse(data).body.nonce, client.expiry(), [recorded(2)])
         assert await client.look_up([rival]) is verdict
+
+
+async def test_a_stored_transaction_of_another_key_is_never_signed_again(chain):
+    """A program's wallet was replaced before it learned that its transaction had executed."""
+    data = sign(chain.chain, TAL, Nonce(900), chain.now_ms + 10_000, [recorded(1)])
+    chain.run(data)
+    chain.now_ms += 20_000
+    chain.tick()
+
+    async def expired(node, request):
+        if isinstance(request, Submit) and request.transaction == data:
+            raise Rejected(Code.E_TX_EXPIRED, "expired")
+        if isinstance(request, AwaitReceipt) and request.account != BERG.public:
+            raise Rejected(Code.E_ROLE, "only your own receipts")
+
+    node, attempts = MisbehavingNode(chain, expired), _UnstoredAttempts()
+    attempts.signed = [data]
+    async with client_of(chain, [node], BERG) as client:
+        with pytest.raises(Unavailable, match="signed with another key"):
+            await client.submit_once(attempts, recorded(1))
+    assert not node.submitted
+
+
+def pass_window(chain):
+    """Move the window of BERG past all its nonces so far, without using the next one."""
+    for step in (1, 2):
+        chain.run(sign(chain.chain, BERG, Nonce(600 * step), chain.now_ms + 60_000, [recorded(10 + step)]))
+    chain.tick()
+
+
+async def test_a_transaction_that_leaves_the_window_before_it_is_ordered_is_signed_again(chain):
+    async def overtaken(node, request):
+        if isinstance(request, Submit) and not node.submitted:
+            pass_window(chain)
+
+    async with client_of(chain, [MisbehavingNode(chain, overtaken), HonestNode(chain)], BERG) as client:
+        assert (await client.submit(recorded(1))).code == Code.OK
+
+
+async def test_the_receipt_of_a_late_replay_does_not_hide_a_success(chain):
+    """A transaction that is ordered again after its nonce has left the window gets a second receipt, with E_NONCE."""
+
+    async def replaying(node, request):
+        if isinstance(request, Submit) and not replays:
+            accepted = node.take_in(request)
+            pass_window(chain)
+            replays.extend(chain.run(request.transaction).receipts)
+            chain.tick()
+            return accepted
+        if isinstance(request, AwaitReceipt):
+            return ReceiptReply(request.id, replays[0], chain.evidence(replays[0]))
+        return None
+
+    replays, honest = [], HonestNode(chain)
+    async with client_of(chain, [MisbehavingNode(chain, replaying), honest], BERG) as client:
+        receipt = await client.submit(recorded(1))
+    assert replays[0].receipt.code == Code.E_NONCE
+    assert (receipt.code, receipt.executed.receipt.transaction) == (Code.OK, replays[0].receipt.transaction)
+
+
+@pytest.mark.parametrize(("is_archived", "verdict"), [(False, Verdict.LOST), (True, Verdict.OPEN)])
+async def test_nodes_of_an_earlier_release_show_that_the_window_has_passed_a_nonce(chain, is_archived, verdict):
+    async def released(node, request):
+        if isinstance(request, GetStatus):
+            return structs.replace(status_of(chain, request.id), version="0.3.0")
+        if isinstance(request, AwaitReceipt) and is_archived:
+            raise Rejected(Code.E_NOT_FOUND, "this node no longer has the receipt")
+        return None
+
+    async with client_of(chain, [MisbehavingNode(chain, released) for _ in range(2)], BERG) as client:
+        waiting = await client.sign(recorded(1))
+        assert await client.look_up([waiting]) is Verdict.OPEN
+        pass_window(chain)
+        assert await client.look_up([waiting]) is verdict
+
+
+async def test_a_bulk_submission_catches_up_with_other_clients_first(chain, monkeypatch):
+    """One node cannot prove that a passed nonce was never used, so the client must not sign with one."""
+    monkeypatch.setattr("p2pledger.client.nonces._CURRENT_S", 0.0)
+    async with client_of(chain, [HonestNode(chain)], BERG) as client:
+        await client.submit_all([[recorded(1)]])
+        pass_window(chain)
+        assert [getattr(one, "code", one) for one in await client.submit_all([[recorded(2)]])] == [Code.OK]
 
 
 async def test_a_nonce_beyond_the_window_from_one_node_is_outvoted(chain):
