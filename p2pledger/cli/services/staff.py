@@ -134,9 +134,7 @@ def serve(
     redirect to BASE/staff/signed-in. The staff list determines who is a practitioner and who is a privacy officer (role
     auditor). Pass every member's node with --node, because decrypting a record needs key shares from most of them.
     """
-    from p2pledger.portal.assets_path import require_portal
-
-    require_portal()
+    _check_portal(portal)
 
     import trio
 
@@ -153,7 +151,6 @@ def serve(
     from p2pledger.portal.staff.search_log import SearchLog
     from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 
-    _check_portal(portal)
     secret, names, outgoing = _secret(secret_file), _names(files), read_outgoing(outgoing_file)
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
     home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
@@ -236,6 +233,11 @@ def names(connection: Connection, target: Path) -> None:
 
 
 def _check_portal(url: str | None) -> None:
+    """Require the built portal, and a secure URL for the patients' portal."""
+    from p2pledger.portal.assets_path import require_portal
+
+    require_portal()
+
     from p2pledger.portal.staff.sign_in import is_secure_url
 
     if url is not None and not is_secure_url(url):
