@@ -116,7 +116,8 @@ class Handlers:
         parameters(caller.request, ())
         own = caller.call_id("")
         if entry is None or not entry.id.startswith(own) or not caller.token.covers(entry.operation.name):
-            raise Problem("not-found", "this application has made no such call through this API")
+            days = self._session.calls.journal.days
+            raise Problem("not-found", f"this application has made no such call through this API in {days} days")
         status = await self._session.calls.lookup(entry.id)
         return JSONResponse(status_json(entry.id.removeprefix(own), entry.operation.name, status, caller.token))
 

@@ -54,7 +54,12 @@ def describe(name: str, version: int, program: Program) -> dict[str, Any]:
 def _action(name: str, function: Function, version: int, schemas: Schemas) -> Schema:
     arguments = schemas.named(f"{name}Arguments", schemas.inputs(function.inputs, function.words))
     parameters = [
-        _parameter("Idempotency-Key", _pattern(CALL_ID), "The call's id. Repeating it never executes twice.", "header"),
+        _parameter(
+            "Idempotency-Key",
+            _pattern(CALL_ID),
+            "The call's id. Repeating it within 30 days never executes twice.",
+            "header",
+        ),
         _parameter("Contract-Version", {"type": "integer", "enum": [version]}, "Refuse any other version.", "header"),
     ]
     return {

@@ -45,7 +45,7 @@ async def serve_api(target: Target, settings: ApiSettings) -> None:
     ready = Gauge("p2pledger_api_ready", "1 if the API can serve requests, as /readyz says.", registry=registry)
     ready.set_function(lambda: board.read()[0].is_ready)
     with (
-        closing(CallJournal(settings.folder / "calls.db", target.chains)) as journal,
+        closing(CallJournal(settings.folder / "calls.db", target.chains, target.journal_days)) as journal,
         OpsServer(settings.ops_listen, board, registry) as ops,
     ):
         service = await open_service(settings.listen, settings.certificate)

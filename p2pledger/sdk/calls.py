@@ -11,7 +11,7 @@ from msgspec import structs
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.client.contracts import Contract, EventDecoder, fetch_program, open_contract
-from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.registry import decode_event
@@ -86,8 +86,7 @@ class Calls:
         try:
             executed = entry.executed
             if executed is None:
-                executed = (await self._ledger.submit_once(attempts, entry.operation)).executed
-                await self._stored(self.journal.settle, call_id, executed)
+                executed = await self._settle(call_id, await self._ledger.submit_once(attempts, entry.operation))
             return await self._status(entry, executed)
         except (Unavailable, StoreError) as error:
             if not attempts.signed:
@@ -105,8 +104,7 @@ class Calls:
         if isinstance(found, Verdict):
             is_current = (await self._entry(call_id)).attempts == entry.attempts  # It may have been signed again.
             return CallStatus(call_id, "dropped" if found is Verdict.LOST and is_current else "pending")
-        await self._stored(self.journal.settle, call_id, found.executed)
-        return await self._status(entry, found.executed)
+        return await self._status(entry, await self._settle(call_id, found))
 
     async def find(self, call_id: str) -> JournalEntry | None:
         """Return the stored call with this id, or None."""
@@ -120,8 +118,16 @@ class Calls:
         entry = await self.find(call_id)
         if entry is None:
             where = self.journal.path or "this process's memory (pass journal=FILE to keep calls across processes)"
-            raise UnknownCall(f"there is no call with the id {call_id!r} in {where}")
+            raise UnknownCall(
+                f"there is no call with the id {call_id!r} in {where}; "
+                f"calls are forgotten {self.journal.days} days after their receipt"
+            )
         return entry
+
+    async def _settle(self, call_id: str, receipt: Receipt) -> Executed:
+        chain_ms = receipt.evidence.anchor.headers[-1].time_ms
+        await self._stored(self.journal.settle, call_id, receipt.executed, chain_ms)
+        return receipt.executed
 
     async def _status(self, entry: JournalEntry, executed: Executed) -> CallStatus:
         receipt, contract = executed.receipt, await self._version_of(entry.operation)

@@ -1,7 +1,8 @@
 """Remember what has been signed for each call id, so that a repeated call is never executed twice.
 
 A transaction is on disk before it is sent. Processes of one machine can share the file: each change is conditional, so
-that of two processes which sign for one id, both send the transaction of the first.
+that of two processes which sign for one id, both send the transaction of the first. Only a call with a receipt is ever
+forgotten.
 """
 
 import os
@@ -23,10 +24,17 @@ from p2pledger.storage.files import sync_folder
 FORMAT = 1
 IN_MEMORY_MAX = 20_000
 """Without a file, a call that has a receipt is forgotten after this many later calls."""
+DAYS_DEFAULT, DAYS_MIN, DAYS_MAX = 90, 30, 36_500
+"""How long a call is remembered after its receipt was stored."""
+_DAY_MS = 86_400_000
+_FORGET_AT_ONCE = 100
+"""Each receipt removes at most this many old calls, so that no call waits for a long backlog."""
 _WAIT_S = 30.0
 _SCHEMA = (
     "CREATE TABLE chains (id BLOB PRIMARY KEY)",
-    "CREATE TABLE calls (id TEXT PRIMARY KEY, operation BLOB NOT NULL, attempts BLOB NOT NULL, executed BLOB, tx BLOB)",
+    "CREATE TABLE calls (id TEXT PRIMARY KEY, operation BLOB NOT NULL, attempts BLOB NOT NULL, executed BLOB, tx BLOB,"
+    " settled_ms INTEGER)",
+    "CREATE INDEX by_age ON calls (settled_ms) WHERE settled_ms IS NOT NULL",
     "CREATE INDEX by_transaction ON calls (tx) WHERE tx IS NOT NULL",
     f"PRAGMA user_version = {FORMAT}",
 )
@@ -47,12 +55,12 @@ class JournalEntry:
 class CallJournal:
     """The calls of one application on one chain. All methods block, are thread-safe, and raise StoreError."""
 
-    def __init__(self, path: Path | None, chains: Sequence[bytes]) -> None:
+    def __init__(self, path: Path | None, chains: Sequence[bytes], days: int = DAYS_DEFAULT) -> None:
         """Open or create the file, or keep the calls in memory. Raises ConfigError.
 
         `chains` has the chain's id, and then that of the chain which it continues, if any.
         """
-        self.path, self._chains = path, chains
+        self.path, self._chains, self.days = path, chains, days
         self._store: sqlite3.Connection | None = None
         self._lock = threading.Lock()
         with _registry_lock:
@@ -75,9 +83,10 @@ class CallJournal:
 
     def add(self, call_id: str, operation: ContractCall) -> JournalEntry:
         """Store a call unless its id is taken, and return the call that has the id."""
-        with self._connection() as store:
+        with self._connection() as store, store:
+            store.execute("BEGIN IMMEDIATE")  # Another process must not forget the call before we have read it.
             row = (call_id, encode(operation), encode(()))
-            number = store.execute("INSERT OR IGNORE INTO calls VALUES (?, ?, ?, NULL, NULL)", row).lastrowid
+            number = store.execute("INSERT OR IGNORE INTO calls VALUES (?, ?, ?, NULL, NULL, NULL)", row).lastrowid
             if self.path is None and number is not None and number % 1_000 == 0:
                 store.execute("DELETE FROM calls WHERE rowid <= ? AND tx IS NOT NULL", (number - IN_MEMORY_MAX,))
             return _existing(store, call_id)
@@ -93,11 +102,21 @@ class CallJournal:
                 store.execute("PRAGMA synchronous = NORMAL")  # A power cut may lose any other change without harm.
             return _existing(store, call_id).attempts
 
-    def settle(self, call_id: str, executed: Executed) -> None:
-        """Store a call's verified receipt."""
-        with self._connection() as store:
-            change = (encode(executed), executed.receipt.transaction, call_id)
-            store.execute("UPDATE calls SET executed = ?, tx = ? WHERE id = ?", change)
+    def settle(self, call_id: str, executed: Executed, chain_ms: int) -> None:
+        """Store a call's verified receipt, and forget calls that got theirs more than `days` ago.
+
+        `chain_ms` is a time that the chain has provably reached. A call is forgotten only when it is old by both that
+        time and this machine's clock, so one wrong clock cannot make an id execute again.
+        """
+        earlier_ms, later_ms = sorted((chain_ms, int(time.time() * 1000)))
+        with self._connection() as store, store:
+            store.execute("BEGIN IMMEDIATE")
+            change = (encode(executed), executed.receipt.transaction, later_ms, call_id)
+            store.execute("UPDATE calls SET executed = ?, tx = ?, settled_ms = ? WHERE id = ?", change)
+            store.execute(
+                "DELETE FROM calls WHERE rowid IN (SELECT rowid FROM calls WHERE settled_ms < ? LIMIT ?)",
+                (earlier_ms - self.days * _DAY_MS, _FORGET_AT_ONCE),
+            )
 
     def close(self) -> None:
         """Close the file. A journal in memory is lost."""

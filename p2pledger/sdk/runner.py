@@ -111,7 +111,7 @@ class Runner:
     def __init__(self, target: Target) -> None:
         """Raises ConfigError if the journal cannot be opened."""
         self._target = target
-        self._journal: CallJournal | None = CallJournal(target.journal, target.chains)
+        self._journal: CallJournal | None = self._open_journal()
         self._thread: _TrioThread | None = None
         self._is_closed = False
         self._lock = threading.Lock()
@@ -123,7 +123,7 @@ class Runner:
         with self._lock:
             if self._is_closed:
                 raise Closed("the connection is closed; connect again")
-            self._journal = self._journal or CallJournal(self._target.journal, self._target.chains)
+            self._journal = self._journal or self._open_journal()
             thread = self._thread = self._thread or _TrioThread(self._target, self._journal)
         if threading.current_thread() is thread.thread:
             raise RuntimeError("a function passed to `run` must use the trio client that it is given")
@@ -143,6 +143,9 @@ class Runner:
             self._thread.thread.join()
         if self._journal is not None:
             self._journal.close()
+
+    def _open_journal(self) -> CallJournal:
+        return CallJournal(self._target.journal, self._target.chains, self._target.journal_days)
 
     def _forget_parent(self) -> None:
         """Start afresh in a child. The parent's calls in memory are dropped, or both processes could send them."""

@@ -16,6 +16,7 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.node.home.home import Home, home_path, load_seed, read_bounded
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.sdk.journal import DAYS_DEFAULT, DAYS_MAX, DAYS_MIN
 from p2pledger.sdk.node_locator import NodeLocator, own_node, split_nodes
 from p2pledger.wallet.chain_recovery import require_consent
 from p2pledger.wallet.keyring import PersonKeys, Wallet
@@ -42,6 +43,8 @@ class Options(TypedDict, total=False):
     """The wallet's passphrase, if it has one."""
     journal: StrPath
     """A file in which calls are remembered across restarts and between processes. Without it, they are in memory."""
+    journal_days: int
+    """How long the journal remembers a call after its receipt. The default is 90, and the minimum 30."""
     timeout_s: float
     """How long to keep trying to get a transaction's receipt. The default is 60."""
 
@@ -57,6 +60,7 @@ class Target:
     """The wallet's owner, or None if `account` is an organisation's key."""
     journal: Path | None = None
     timeout_s: float = ClientTimeouts().total_s
+    journal_days: int = DAYS_DEFAULT
 
     @property
     def timeouts(self) -> ClientTimeouts:
@@ -77,6 +81,9 @@ def resolve(options: Options) -> Target:
         raise InvalidInput("pass either home or genesis, not both")
     if not options.get("timeout_s", 1) > 0:
         raise InvalidInput("timeout_s must be above 0")
+    days = options.get("journal_days", DAYS_DEFAULT)
+    if not DAYS_MIN <= days <= DAYS_MAX:
+        raise InvalidInput(f"journal_days must be from {DAYS_MIN} to {DAYS_MAX}, not {days}")
     is_placed = "home" in options or "genesis" in options  # Then the environment must not lead to another chain.
     genesis = options.get("genesis") or (None if is_placed else os.environ.get("P2PLEDGER_GENESIS"))
     texts = options.get("nodes") or ("" if "home" in options else os.environ.get("P2PLEDGER_NODES", ""))
@@ -94,7 +101,7 @@ def resolve(options: Options) -> Target:
     account = _organisation_key(home) if person is None else person.signing
     journal = Path(options["journal"]).absolute() if "journal" in options else None
     return Target(
-        founding, locator.nodes(), account, person, journal, options.get("timeout_s", ClientTimeouts().total_s)
+        founding, locator.nodes(), account, person, journal, options.get("timeout_s", ClientTimeouts().total_s), days
     )
 
 

@@ -55,6 +55,14 @@ def api() -> None:
     metavar="SECONDS",
     help="How long a call waits for its receipt.",
 )
+@click.option(
+    "--journal-days",
+    type=click.IntRange(30, 36_500),
+    default=90,
+    show_default=True,
+    metavar="DAYS",
+    help="How long a call and its idempotency key are remembered after its receipt.",
+)
 @with_connection
 def serve(
     connection: Connection,
@@ -64,6 +72,7 @@ def serve(
     certificate: Path | None,
     proxied: bool,
     timeout_s: int,
+    journal_days: int,
 ) -> None:
     """Serve calls, rows and events as JSON, after verifying their proofs.
 
@@ -92,7 +101,9 @@ def serve(
         raise ConfigError(f"there is no folder {folder}; 'p2pledger api token create' makes it")
     if not TokenFile(folder).all():
         say("warning: no application has a token; run 'p2pledger api token create'")
-    target = Target(connection.founding(), connection.nodes(), connection.signer(), timeout_s=timeout_s)
+    target = Target(
+        connection.founding(), connection.nodes(), connection.signer(), timeout_s=timeout_s, journal_days=journal_days
+    )
     if connection.wallet_file is None:
         say("warning: the API holds the organisation's own key, which also votes; give it a service's --wallet instead")
     become_daemon()

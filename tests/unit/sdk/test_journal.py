@@ -21,7 +21,7 @@ def test_of_two_that_sign_for_one_id_both_get_the_first_transaction(tmp_path):
     with closing(CallJournal(tmp_path / "calls", [CHAIN])) as one, closing(CallJournal(one.path, [CHAIN])) as other:
         assert one.add("a", BOOK) == other.add("a", ContractCall("cots", b"p" * 32, "book", 1, b"\x90"))
         assert one.replace_attempts("a", (), [b"first"]) == other.replace_attempts("a", (), [b"second"]) == (b"first",)
-        one.settle("a", RECEIPT)
+        one.settle("a", RECEIPT, 0)
         assert other.replace_attempts("a", [b"first"], [b"third"]) == (b"first",)
     assert one.path.stat().st_mode & 0o777 == 0o600
 
@@ -32,6 +32,8 @@ def test_a_journal_of_format_1_opens(tmp_path):
     with closing(CallJournal(tmp_path / "calls", [CHAIN])) as journal:
         assert journal.by_transaction(b"t" * 32) == JournalEntry("done", BOOK, (b"signed",), RECEIPT)
         assert journal.get("open") == JournalEntry("open", BOOK, (b"signed",), None)
+        journal.settle("open", RECEIPT, 0)
+        assert journal.get("open").executed == RECEIPT
 
 
 def test_it_follows_a_chain_recovery_but_refuses_another_chain_or_format(tmp_path):
@@ -52,5 +54,23 @@ def test_in_memory_it_forgets_only_old_calls_with_a_receipt(monkeypatch):
         for number in range(1_000):
             journal.add(str(number), BOOK)
             if number in (1, 995):
-                journal.settle(str(number), RECEIPT)
+                journal.settle(str(number), RECEIPT, 0)
         assert [journal.get(one) is not None for one in ("0", "1", "995")] == [True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("chain_day", "machine_day", "is_kept"), [(140, 140, True), (141, 141, False), (101, 999, True), (999, 101, True)]
+)
+def test_only_a_call_whose_receipt_is_old_by_both_clocks_is_forgotten(monkeypatch, chain_day, machine_day, is_kept):
+    def settle(call_id, chain_day, machine_day):
+        monkeypatch.setattr(module.time, "time", lambda: machine_day * 86_400)
+        journal.settle(call_id, RECEIPT, chain_day * 86_400_000)
+
+    with closing(CallJournal(None, [CHAIN], days=40)) as journal:
+        for call_id in ("unsent", "open", "settled", "new"):
+            journal.add(call_id, BOOK)
+        journal.replace_attempts("open", (), [b"signed"])
+        settle("settled", 1, 100)  # The days count from when the receipt was found, not from its block.
+        settle("new", chain_day, machine_day)
+        assert all(map(journal.get, ("unsent", "open", "new")))
+        assert (journal.get("settled") is not None) == is_kept
