@@ -99,7 +99,7 @@ class Ledger:
     submit = _of_ledger(LedgerSession.submit)
 
     async def close(self) -> None:
-        """Close the connections. Event iterators end, and other calls in progress raise an error."""
+        """Close the connections. Event iterators end, calls raise OutcomeUnknown, and other work raises an error."""
         await asyncio.to_thread(self._runner.close)
 
     async def _wait(self, work: Work[T]) -> T:

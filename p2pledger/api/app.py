@@ -20,6 +20,7 @@ from p2pledger.api.openapi import PREFIX
 from p2pledger.api.problems import Problem, problem_of
 from p2pledger.api.tokens import ApiToken, Permission, TokenFile
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, StoreError
+from p2pledger.sdk.results import OutcomeUnknown
 
 Handler = Callable[[Caller], Awaitable[Response]]
 _log = structlog.get_logger()
@@ -89,11 +90,13 @@ class _Endpoint:
 
 def _problem(error: Exception, route: str) -> Problem:
     """Convert an error, and log it if the operator has to act. A bug's message could quote the request."""
-    if isinstance(error, ConfigError | StoreError):
-        _log.error("api_files_unusable", reason=str(error))
+    cause = (error.__cause__ or error) if isinstance(error, OutcomeUnknown) else error
+    if isinstance(cause, ConfigError | StoreError):
+        _log.error("api_files_unusable", reason=str(cause))
+    elif not isinstance(cause, P2PLedgerError):
+        _log.error("request_failed", request=route, error=type(cause).__name__)
     if isinstance(error, P2PLedgerError):
         return problem_of(error)
-    _log.error("request_failed", request=route, error=type(error).__name__)
     return Problem("internal-error", "the API has a bug; report it. A call may have executed, so keep its key")
 
 

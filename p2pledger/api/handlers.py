@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from p2pledger.api import limits, openapi
-from p2pledger.api.problems import Problem, problem_of
+from p2pledger.api.problems import Problem
 from p2pledger.api.replies import EventStream, event_json, refusal_problem, result_json, status_json
 from p2pledger.api.requests import header, json_body, parameters, whole_number
 from p2pledger.api.tokens import ApiToken
@@ -25,7 +25,7 @@ from p2pledger.primitives.errors import InvalidInput, Rejected, Unavailable
 from p2pledger.sdk.calls import check_call_id, new_call_id
 from p2pledger.sdk.events import NOW, Position
 from p2pledger.sdk.journal import JournalEntry
-from p2pledger.sdk.results import Event, OutcomeUnknown
+from p2pledger.sdk.results import Event
 from p2pledger.sdk.session import ROWS_AT_ONCE, ContractSession, LedgerSession
 
 _GATHER_S = 0.05
@@ -80,27 +80,16 @@ class Handlers:
         def build(contract: Contract) -> ContractCall:
             return contract.operation(action, **object_from_json(body, contract.action(action).inputs, "the body"))
 
-        contract, calls = await self._contract_for_call(caller, key), self._session.calls
-        if await calls.find(caller.call_id(key)) is None:  # A repetition gets its first answer, whatever has changed.
-            _require_callable(contract, action, version)
-        await calls.prepare(caller.call_id(key), contract, build)
-        try:
-            status = await calls.decide(caller.call_id(key))
-        except (OutcomeUnknown, Rejected) as error:
-            raise problem_of(error, call=key) from error
+        calls, call_id = self._session.calls, caller.call_id(key)
+        async with calls.guard(call_id):  # An earlier request with this key may have sent the call.
+            contract = await self._contract(caller)
+            if await calls.find(call_id) is None:  # A repetition gets its first answer, whatever has changed.
+                _require_callable(contract, action, version)
+            await calls.prepare(call_id, contract, build)
+        status = await calls.decide(call_id)
         if status.result is None:
             raise refusal_problem(key, contract.name, status, caller.token)
         return JSONResponse(result_json(key, status.result))
-
-    async def _contract_for_call(self, caller: Caller, key: str) -> Contract:
-        """Return the contract. In an outage, a repeated call must not be told that nothing was sent."""
-        try:
-            return await self._contract(caller)
-        except Unavailable as error:
-            entry = await self._session.calls.find(caller.call_id(key))
-            if entry is not None and entry.attempts:
-                raise Problem("outcome-unknown", str(error), call=key) from error
-            raise
 
     async def lookup_call(self, caller: Caller) -> Response:
         key = check_call_id(caller.request.path_params["id"])

@@ -128,7 +128,7 @@ def _common_schemas(rows: Sequence[Schema]) -> dict[str, Schema]:
     state = {**_TEXT, "enum": ["unsent", "pending", "dropped", "committed", "refused"]}
     status = {"transaction": _TEXT, "result": reference("CallResult"), "refusal": reference("Problem")}
     code = {**_TEXT, "description": f"One of {', '.join(PROBLEMS)}."}
-    about_call = {"call": _TEXT, "transaction": _TEXT, "reason": _TEXT}
+    about_call = {"call": _TEXT, "transaction": _TEXT, "reason": _TEXT, "rejection": _TEXT}
     return {
         "Event": object_schema({"name": _TEXT, "fields": fields, **place}),
         "EventPage": object_schema({"events": events, "next": _TEXT}),

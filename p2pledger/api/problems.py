@@ -35,13 +35,14 @@ PROBLEMS = {
     "too-large": (413, "The body is too large."),
     "not-json": (415, "The body must have the type application/json."),
     "key-reused": (422, "The idempotency key belongs to a different call."),
-    "too-many": (429, "There are too many requests at once, or too many calls were refused recently."),
+    "too-many": (429, "There are too many requests at once."),
     "internal-error": (500, "The API has a bug."),
     "bad-node": (502, "The nodes gave an answer that is wrong or cannot be verified."),
     "unavailable": (503, "The nodes or the API's files are unavailable. This request has sent no call."),
     "outcome-unknown": (504, "The call may have executed. Repeat it with its idempotency key, or look it up."),
 }
 """The status and meaning of each code."""
+_FILES_UNUSABLE = "the API cannot use its files; its log has the reason"
 _REJECTIONS = {
     **dict.fromkeys((Code.E_ROLE, Code.E_UNKNOWN_SENDER, Code.E_SUSPENDED), "key-not-allowed"),
     Code.E_FORMAT: "invalid-request",
@@ -72,6 +73,8 @@ class Problem(P2PLedgerError):
 
 def problem_of(error: P2PLedgerError, **members: str) -> Problem:
     """Convert an error to a problem whose status says who is at fault."""
+    if error.call_id is not None:
+        members["call"] = error.call_id.rpartition("/")[2]  # The journal's id is APPLICATION/KEY.
     match error:
         case Problem():
             return error
@@ -82,7 +85,9 @@ def problem_of(error: P2PLedgerError, **members: str) -> Problem:
         case Refused():
             return Problem("refused", f"{error.code.name}: {error.code.advice}", **members)
         case OutcomeUnknown():
-            return Problem("outcome-unknown", error.reason, **members)
+            rejection = {} if error.rejection is None else {"rejection": error.rejection.name}
+            detail = _FILES_UNUSABLE if isinstance(error.__cause__, StoreError | ConfigError) else error.reason
+            return Problem("outcome-unknown", detail, **members, **rejection)
         case CallIdReused():
             return Problem("key-reused", str(error), **members)
         case Rejected():
@@ -92,6 +97,6 @@ def problem_of(error: P2PLedgerError, **members: str) -> Problem:
         case Unavailable():
             return Problem("unavailable", str(error), **members)
         case StoreError() | ConfigError():
-            return Problem("unavailable", "the API cannot use its files; its log has the reason", **members)
+            return Problem("unavailable", _FILES_UNUSABLE, **members)
         case _:
             return Problem("bad-node", str(error), **members)

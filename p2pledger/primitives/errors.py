@@ -9,6 +9,9 @@ from enum import IntEnum
 class P2PLedgerError(Exception):
     """The base class of every error that this package raises on purpose."""
 
+    call_id: str | None = None
+    """The id of the contract call that the error is about, if the library has signed one."""
+
     def __reduce__(self) -> tuple[object, ...]:
         """Let errors pass between processes. By default, `pickle` would call `__init__` with the wrong arguments."""
         return Exception.__new__, (type(self), *self.args), vars(self)

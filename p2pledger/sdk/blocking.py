@@ -77,7 +77,7 @@ class Ledger:
     submit = _of_ledger(LedgerSession.submit)
 
     def close(self) -> None:
-        """Close the connections. Event iterators end, and other calls in progress raise an error."""
+        """Close the connections. Event iterators end, calls raise OutcomeUnknown, and other work raises an error."""
         self._runner.close()
 
     def __enter__(self) -> Self:

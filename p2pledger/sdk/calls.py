@@ -2,7 +2,9 @@
 
 import re
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import TypeVar, TypeVarTuple
 
@@ -15,7 +17,15 @@ from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.registry import decode_event
-from p2pledger.primitives.errors import Code, InvalidInput, StoreError, Unavailable, refusal_of
+from p2pledger.primitives.errors import (
+    Code,
+    ConfigError,
+    InvalidInput,
+    P2PLedgerError,
+    Rejected,
+    StoreError,
+    refusal_of,
+)
 from p2pledger.sdk.events import Position
 from p2pledger.sdk.journal import CallJournal, JournalEntry
 from p2pledger.sdk.results import CallIdReused, CallResult, CallStatus, Event, OutcomeUnknown, UnknownCall
@@ -25,6 +35,8 @@ Ts = TypeVarTuple("Ts")
 
 CALL_ID = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}"
 """The pattern of an id that a caller chooses."""
+current_call = ContextVar[str | None]("current_call", default=None)
+"""The id of the call that this task has begun to send, for whoever cancels the task."""
 
 
 def new_call_id() -> str:
@@ -66,13 +78,18 @@ class Calls:
                 return
         earlier = await self._version_of(entry.operation) if entry.operation.name == contract.name else None
         if earlier is None or not _builds(build, earlier, entry.operation):
-            raise CallIdReused(
+            reused = CallIdReused(
                 f"this id belongs to a different call, of {entry.operation.name}.{entry.operation.action}; "
                 "repeat that call exactly, or choose a new id"
             )
+            reused.call_id = call_id
+            raise reused
 
     async def send(self, call_id: str) -> CallResult:
-        """Send or resume a prepared call, and return its result. Raises Refused, Rejected or Unavailable."""
+        """Send or resume a prepared call, and return its result. Raises Refused or OutcomeUnknown.
+
+        Any other error means that the call has not been signed.
+        """
         status = await self.decide(call_id)
         if status.refusal is not None:
             raise status.refusal
@@ -81,17 +98,37 @@ class Calls:
 
     async def decide(self, call_id: str) -> CallStatus:
         """Do as `send`, but return a refusal instead of raising it."""
-        entry = await self._entry(call_id)
-        attempts = _StoredAttempts(self, call_id, entry.attempts)
-        try:
+        async with self.guard(call_id):
+            entry = await self._entry(call_id)
             executed = entry.executed
             if executed is None:
+                attempts = _StoredAttempts(self, call_id, entry.attempts)
                 executed = await self._settle(call_id, await self._ledger.submit_once(attempts, entry.operation))
             return await self._status(entry, executed)
-        except (Unavailable, StoreError) as error:
-            if not attempts.signed:
+
+    @asynccontextmanager
+    async def guard(self, call_id: str) -> AsyncIterator[None]:
+        """Turn errors into OutcomeUnknown, unless the journal shows that nobody has signed this call.
+
+        That includes Rejected. A rejection has no proof, and any node that has seen the transaction can still order it.
+        """
+        current_call.set(call_id)
+        try:
+            yield
+        except (OutcomeUnknown, CallIdReused):
+            raise
+        except Exception as error:
+            if await self._is_unsigned(call_id):
                 raise
-            raise OutcomeUnknown(call_id, str(error)) from error
+            reason = str(error) if isinstance(error, P2PLedgerError) else type(error).__name__
+            raise OutcomeUnknown(call_id, reason, error.code if isinstance(error, Rejected) else None) from error
+
+    async def _is_unsigned(self, call_id: str) -> bool:
+        try:
+            entry = await self.find(call_id)
+        except (StoreError, ConfigError):
+            return False
+        return entry is None or not entry.attempts
 
     async def lookup(self, call_id: str) -> CallStatus:
         """Return what has become of a call, without sending it. Raises UnknownCall or Unavailable."""
@@ -133,6 +170,7 @@ class Calls:
         receipt, contract = executed.receipt, await self._version_of(entry.operation)
         if receipt.code != Code.OK:
             refusal = await contract.error_for(entry.operation, refusal_of(receipt.code))
+            refusal.call_id = entry.id
             return CallStatus(entry.id, "refused", receipt.transaction, refusal=refusal)
         decoder, start = (
             EventDecoder(self._ledger, {entry.operation.program: contract.program}),

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from p2pledger.contracts.listing import Row
-from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +63,13 @@ class RowPage:
 class OutcomeUnknown(Unavailable):
     """A call may or may not have executed. Pass `call_id` to `send` or `lookup`; a new call could execute twice."""
 
-    def __init__(self, call_id: str, reason: str) -> None:
+    call_id: str
+    rejection: Code | None
+    """The code with which nodes rejected the call, if they did. It can execute all the same until it expires."""
+
+    def __init__(self, call_id: str, reason: str, rejection: Code | None = None) -> None:
         super().__init__(call_id, reason)
-        self.call_id, self.reason = call_id, reason
+        self.call_id, self.reason, self.rejection = call_id, reason, rejection
 
     def __str__(self) -> str:
         return f"call {self.call_id} may have executed; send it again under this id, or look it up. {self.reason}"

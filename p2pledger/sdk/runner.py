@@ -15,7 +15,9 @@ from typing import Any, TypeAlias, TypeVar
 import trio
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sdk.calls import current_call
 from p2pledger.sdk.journal import CallJournal
+from p2pledger.sdk.results import OutcomeUnknown
 from p2pledger.sdk.session import LedgerSession, open_session
 from p2pledger.sdk.target import Target
 
@@ -76,9 +78,18 @@ class _TrioThread:
                     _finish(future, await work(self._session), None)
                 except Exception as error:
                     _finish(future, None, error)
+                finally:
+                    if not future.done() and (call_id := current_call.get()) is not None:
+                        _finish(future, None, self._interrupted(call_id))
 
         if self._is_open:
             self._nursery.start_soon(task)
+
+    def _interrupted(self, call_id: str) -> OutcomeUnknown:
+        reason = "The connection was closed meanwhile"
+        if self._session.calls.journal.path is None:
+            reason += ", and without journal=FILE its ids are lost, so check the contract's rows instead"
+        return OutcomeUnknown(call_id, reason)
 
     def _on_done(self, scope: trio.CancelScope, future: Future[Any]) -> None:
         self._pending.discard(future)

@@ -177,7 +177,7 @@ class ContractSession:
         """Call an action, and return once its receipt is verified.
 
         Raises Declined with the author's reason, ContractUpgraded, InvalidInput for wrong arguments, OutcomeUnknown if
-        the call was sent but has no receipt yet, and Unavailable if it was not sent.
+        the call was signed but has no receipt yet, even if nodes rejected it, and Unavailable if it was not signed.
         """
         return await self._ledger.send(await self.prepare(action, *arguments, **named))
 
@@ -188,7 +188,8 @@ class ContractSession:
         """
         if self._ledger.calls.journal.path is None:
             raise InvalidInput("call_once must remember its ids after a restart: connect with journal=FILE")
-        await self._prepare(check_call_id(call_id), action, arguments, named)
+        async with self._ledger.calls.guard(check_call_id(call_id)):
+            await self._prepare(call_id, action, arguments, named)
         return await self._ledger.send(call_id)
 
     async def prepare(self, action: str, /, *arguments: Any, **named: Any) -> str:

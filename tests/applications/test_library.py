@@ -11,8 +11,10 @@ from datetime import timedelta
 from itertools import islice
 
 import pytest
+import trio
 
 import p2pledger
+from p2pledger.client.submission import Submitter
 from p2pledger.primitives.errors import Code, ConfigError
 from p2pledger.sdk import events
 from tests.applications.site import BEDS, HOSPITAL, until
@@ -106,6 +108,32 @@ def test_an_own_id_needs_a_journal_and_outlives_the_connection(small_site, beds,
     with pytest.raises(p2pledger.CallIdReused):
         once("book", ward + 1)
     assert beds.row("wards", ward)["free"] == 99
+
+
+@pytest.mark.parametrize("ending", ["rejected", "closed"])
+def test_a_call_that_ends_after_it_was_sent_names_its_id(small_site, ward, tmp_path, monkeypatch, ending):
+    send, sent, options = Submitter.send, threading.Event(), {**small_site.options, "journal": tmp_path / "calls"}
+
+    async def send_and_lose_the_receipt(self, data):
+        await send(self, data)
+        sent.set()
+        if ending == "rejected":
+            raise p2pledger.Rejected(Code.E_QUOTA, "says one node")
+        await trio.sleep_forever()
+
+    with monkeypatch.context() as patch, ThreadPoolExecutor(1) as pool, p2pledger.connect(**options) as ledger:
+        patch.setattr(Submitter, "send", send_and_lose_the_receipt)
+        call = pool.submit(ledger.contract("beds").call, "book", ward)
+        until(sent.is_set if ending == "closed" else call.done)
+    error = call.exception()
+    assert isinstance(error, p2pledger.OutcomeUnknown)
+    assert error.rejection is (Code.E_QUOTA if ending == "rejected" else None)
+    with p2pledger.connect(**options) as ledger:
+        beds = ledger.contract("beds")
+        assert ledger.send(error.call_id).events[0].fields["free"] == beds.row("wards", ward)["free"] == 99
+        with pytest.raises(p2pledger.Declined) as declined:
+            beds.call("book", small_site.new_ward())
+        assert ledger.lookup(declined.value.call_id).state == "refused"
 
 
 def test_a_cancelled_call_is_looked_up_and_resumed(small_site, ward):

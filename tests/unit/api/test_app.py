@@ -1,6 +1,8 @@
 """The gate in front of the routes, and the manual's list of errors."""
 
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import httpx2
 import pytest
@@ -14,6 +16,10 @@ from p2pledger.api.app import api_app
 from p2pledger.api.handlers import Handlers
 from p2pledger.api.problems import PROBLEMS
 from p2pledger.api.tokens import TokenFile
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.sdk.calls import Calls
+from p2pledger.sdk.journal import CallJournal
+from tests.unit.sdk.test_journal import BOOK, CHAIN
 
 
 @pytest.fixture
@@ -55,6 +61,25 @@ async def test_one_application_cannot_take_all_connections(tokens, monkeypatch):
             done.set()
         await get(busy)
     assert statuses == [429, 200, 200, 200, 200]
+
+
+async def test_a_rejection_does_not_say_that_a_signed_call_has_failed(tokens):
+    class Rejecting(Handlers):
+        async def _contract(self, caller):
+            raise Rejected(Code.E_SUSPENDED, "says one node")
+
+    async def post(key):
+        headers = {"Authorization": f"Bearer {secret}", "Idempotency-Key": key}
+        body = (await client.post("/v1/contracts/beds/actions/book", headers=headers)).json()
+        return body["code"], body.get("call"), body.get("rejection")
+
+    secret = tokens.create("desk", ["*"], ["call"], 0)[1]
+    with closing(CallJournal(None, [CHAIN])) as journal:
+        journal.add("desk/signed", BOOK)
+        journal.replace_attempts("desk/signed", (), [b"signed"])
+        async with client_of(Rejecting(SimpleNamespace(calls=Calls(None, journal)), None), tokens) as client:
+            assert await post("signed") == ("outcome-unknown", "signed", "E_SUSPENDED")
+            assert await post("new") == ("key-not-allowed", None, None)
 
 
 def test_the_manual_lists_every_error():
