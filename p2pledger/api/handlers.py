@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import trio
@@ -142,12 +143,10 @@ class Handlers:
         limit = whole_number(given, "limit", limits.EVENTS_MAX, limits.PAGE_DEFAULT)
         wait_s = whole_number(given, "wait", limits.WAIT_S_MAX, 1)
         start, name = await streams.position(given.get("cursor", NOW)), (await self._contract(caller)).name
-        events, position = await streams.read(name, start, limit, wait_s)
+        read = partial(streams.read, name, application=caller.token.application)
+        events, position = await read(start, limit, wait_s)
         with suppress(Unavailable):  # The next page reports it.
-            while (
-                0 < len(events) < limit
-                and (more := await streams.read(name, position, limit - len(events), _GATHER_S))[0]
-            ):
+            while 0 < len(events) < limit and (more := await read(position, limit - len(events), _GATHER_S))[0]:
                 events, position = events + more[0], more[1]
         caller.check_again()
         return JSONResponse({"events": [*map(event_json, events)], "next": str(position)})
@@ -156,11 +155,13 @@ class Handlers:
         cursor = parameters(caller.request, ("cursor",)).get("cursor", NOW)
         resumed, streams = header(caller.request, "last-event-id"), self._session.streams
         start, name = await streams.position(resumed or cursor), (await self._contract(caller)).name
-        await streams.read(name, start, 1, _FIRST_ANSWER_S)
+        await streams.read(name, start, 1, _FIRST_ANSWER_S, caller.token.application)
 
         async def read(position: Position) -> tuple[list[Event], Position]:
             try:
-                return await streams.read(name, position, limits.PAGE_DEFAULT, limits.KEEP_ALIVE_S)
+                return await streams.read(
+                    name, position, limits.PAGE_DEFAULT, limits.KEEP_ALIVE_S, caller.token.application
+                )
             finally:
                 caller.check_again()
 

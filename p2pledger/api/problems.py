@@ -16,6 +16,7 @@ from p2pledger.primitives.errors import (
     StoreError,
     Unavailable,
 )
+from p2pledger.sdk.events import NoFreeStream
 from p2pledger.sdk.results import CallIdReused, OutcomeUnknown
 
 MEDIA_TYPE = "application/problem+json"
@@ -35,7 +36,7 @@ PROBLEMS = {
     "too-large": (413, "The body is too large."),
     "not-json": (415, "The body must have the type application/json."),
     "key-reused": (422, "The idempotency key belongs to a different call."),
-    "too-many": (429, "There are too many requests at once."),
+    "too-many": (429, "The application has too many requests or event subscriptions at once."),
     "internal-error": (500, "The API has a bug."),
     "bad-node": (502, "The nodes gave an answer that is wrong or cannot be verified."),
     "unavailable": (503, "The nodes or the API's files are unavailable. This request has sent no call."),
@@ -94,6 +95,8 @@ def problem_of(error: P2PLedgerError, **members: str) -> Problem:
             return Problem(_REJECTIONS.get(error.code, "bad-node"), str(error), **members)
         case InvalidInput():
             return Problem("invalid-request", str(error), **members)
+        case NoFreeStream():
+            return Problem("too-many", str(error), **members)
         case Unavailable():
             return Problem("unavailable", str(error), **members)
         case StoreError() | ConfigError():

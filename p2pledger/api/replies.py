@@ -13,7 +13,7 @@ from p2pledger.api.tokens import ApiToken
 from p2pledger.api.values import to_json
 from p2pledger.client.contracts import ContractFault
 from p2pledger.primitives.errors import Declined, P2PLedgerError, Unavailable
-from p2pledger.sdk.events import Position
+from p2pledger.sdk.events import NoFreeStream, Position
 from p2pledger.sdk.results import CallResult, CallStatus, Event
 
 Read = Callable[[Position], Awaitable[tuple[list[Event], Position]]]
@@ -90,12 +90,12 @@ class EventStream(Response):
         while True:
             try:
                 events, position = await self._read(position)
-            except Unavailable:
+            except P2PLedgerError as error:
+                if isinstance(error, NoFreeStream) or not isinstance(error, Unavailable):
+                    await write(f"event: problem\ndata: {json.dumps(problem_of(error).body)}\n\n")
+                    return
                 await write(": waiting for the nodes\n\n")
                 await trio.sleep(1.0)
-            except P2PLedgerError as error:
-                await write(f"event: problem\ndata: {json.dumps(problem_of(error).body)}\n\n")
-                return
             else:
                 messages = (f"id: {one.cursor}\ndata: {json.dumps(event_json(one))}\n\n" for one in events)
                 await write("".join(messages) or f"id: {position}\n\n")

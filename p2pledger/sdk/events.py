@@ -3,12 +3,16 @@
 Each subscription takes one of the key's sessions at a node. So readers share *streams*: a stream is one subscription
 with a buffer of its recent events. A reader joins the most advanced stream that covers its cursor, and starts a new one
 only if there is none. Readers keep no state here: each read names its cursor.
+
+Streams are limited, so the HTTP API names the application for which it reads. While there is room, any application may
+have any number of streams. When there is none, an application takes a stream from one that has at least two more.
 """
 
 import logging
 import math
 import re
 from bisect import bisect_left
+from collections import Counter
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import NamedTuple
@@ -44,6 +48,10 @@ _TROUBLE_S = FeedTimeouts().retry_most_s + 1.0
 _log = logging.getLogger("p2pledger")
 
 
+class NoFreeStream(Unavailable):
+    """All streams are in use, and the reader already has its share of them."""
+
+
 class Position(NamedTuple):
     """A parsed cursor."""
 
@@ -71,7 +79,8 @@ class _Stream:
     wanted: Position
     """The furthest position that a reader has asked for."""
     events: list[tuple[Position, Event]] = field(default_factory=list)
-    readers: int = 0
+    readers: list[str] = field(default_factory=list)
+    """The application of each reader that is waiting."""
     failure: Exception | None = None
     trouble: str = ""
     trouble_s: float = -math.inf
@@ -90,12 +99,13 @@ class _Stream:
         start = self._index(position)
         return [event for _, event in self.events[start : start + limit]]
 
-    async def wait(self) -> None:
-        self.readers, self.scope.deadline = self.readers + 1, math.inf
+    async def wait(self, application: str) -> None:
+        self.readers.append(application)
+        self.scope.deadline = math.inf
         try:
             await self._changed.wait()
         finally:
-            self.readers -= 1
+            self.readers.remove(application)
             if not self.readers:
                 self.scope.deadline = trio.current_time() + _IDLE_S
 
@@ -136,20 +146,23 @@ class EventStreams:
         """Parse a cursor, or ask a node what `now` is. Raises InvalidInput or Unavailable."""
         return Position((await self._ledger.status()).executed + 1, 0, 0) if cursor == NOW else Position.parse(cursor)
 
-    async def read(self, contract: str, start: Position, limit: int, wait_s: float) -> tuple[list[Event], Position]:
+    async def read(
+        self, contract: str, start: Position, limit: int, wait_s: float, application: str = ""
+    ) -> tuple[list[Event], Position]:
         """Return the events that are at hand from `start` on, or wait for one, and return where to continue.
 
         Raises Unavailable if there are none and the nodes are failing, and Rejected if they refuse the subscription.
+        Raises NoFreeStream, also while waiting, if `application` would exceed its share of the streams.
         """
         stream = None
         with trio.move_on_after(wait_s):
             while True:
-                stream = self._stream_for(contract, start)
+                stream = self._stream_for(contract, start, application)
                 if events := stream.read(start, limit):
                     return events, Position.parse(events[-1].cursor)
                 start = max(start, stream.place)
                 stream.read(start, 0)
-                await stream.wait()
+                await stream.wait(application)
                 if stream.failure is not None and not stream.read(start, 1):
                     raise stream.failure
         if stream is not None and trio.current_time() - stream.trouble_s < _TROUBLE_S:
@@ -173,19 +186,33 @@ class EventStreams:
                 if events:
                     return events
 
-    def _stream_for(self, contract: str, position: Position) -> _Stream:
+    def _stream_for(self, contract: str, position: Position, application: str) -> _Stream:
         self._streams = [one for one in self._streams if not one.scope.cancel_called]
         if fitting := [one for one in self._streams if one.contract == contract and one.covers(position)]:
             return max(fitting, key=lambda one: one.place)
         if len(self._streams) >= STREAMS_MAX:
-            idlest = min(self._streams, key=lambda one: one.scope.deadline)
-            if idlest.readers:
-                raise Unavailable(f"this client already follows {STREAMS_MAX} contracts or distant cursors; try later")
-            idlest.scope.cancel()
+            self._stream_to_end(application).scope.cancel()
         start = position._replace(event=0)
         self._streams.append(stream := _Stream(contract, start, start, position))
         self._nursery.start_soon(self._run, stream)
         return stream
+
+    def _stream_to_end(self, application: str) -> _Stream:
+        """Return an idle stream, or else one whose readers all have more than their share. Raises NoFreeStream."""
+        if idle := [one for one in self._streams if not one.readers]:
+            return min(idle, key=lambda one: one.scope.deadline)
+        held = Counter(name for one in self._streams for name in dict.fromkeys(one.readers))
+
+        def least_held(stream: _Stream) -> int:
+            return min(held[name] for name in stream.readers)
+
+        candidate = max(reversed(self._streams), key=least_held)
+        if least_held(candidate) < held[application] + 2:  # With only one more, the two would take it in turns.
+            raise NoFreeStream(
+                f"all {STREAMS_MAX} event subscriptions are in use, and this application has its share of them "
+                f"({held[application]}); follow fewer contracts or distant cursors at once, or try later"
+            )
+        return candidate
 
     async def _run(self, stream: _Stream) -> None:
         with stream.scope:
