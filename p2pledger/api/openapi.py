@@ -9,7 +9,7 @@ from typing import Any
 
 from p2pledger.api import limits
 from p2pledger.api.problems import MEDIA_TYPE, PROBLEMS
-from p2pledger.api.values import INTEGER, Schema, Schemas, object_schema, reference
+from p2pledger.api.values import HEIGHT, Schema, Schemas, object_schema, reference
 from p2pledger.contracts.listing import filters
 from p2pledger.contracts.program import Function, Program
 from p2pledger.sdk.calls import CALL_ID
@@ -75,7 +75,7 @@ def _row(table: str, program: Program, schemas: Schemas) -> Schema:
     parameters = [
         _parameter(name, schemas.output(kind), "The key, or a part of it.") | {"required": True} for name, kind in parts
     ]
-    reply = object_schema({"value": schemas.output(program.tables[table].value), "height": INTEGER})
+    reply = object_schema({"value": schemas.output(program.tables[table].value), "height": HEIGHT})
     return _operation(f"get_{table}", f"Read a row of {table}.", parameters, schemas.named(f"{table}Value", reply))
 
 
@@ -84,7 +84,7 @@ def _rows(source: str, table: str, program: Program, schemas: Schemas) -> Schema
     entry = object_schema({"key": schemas.output(types.key), "value": schemas.output(types.value)})
     members = {
         "rows": {"type": "array", "items": schemas.named(f"{table}Entry", entry)},
-        "height": INTEGER,
+        "height": HEIGHT,
         "next": {**_TEXT, "description": "Pass it as `after` for the next page. The last page has none."},
         "is_complete": {"type": "boolean", "description": "Whether it is also proven that no row was left out."},
     }
@@ -124,7 +124,7 @@ def _common_schemas(rows: Sequence[Schema]) -> dict[str, Schema]:
         "description": "The row that `name` names, as the version that emitted it declares it.",
         "anyOf": [*rows, {"type": "object", "additionalProperties": True}],
     }
-    place = {"cursor": _TEXT, "transaction": _TEXT, "height": INTEGER}
+    place = {"cursor": _TEXT, "transaction": _TEXT, "height": HEIGHT}
     state = {**_TEXT, "enum": ["unsent", "pending", "dropped", "committed", "refused"]}
     status = {"transaction": _TEXT, "result": reference("CallResult"), "refusal": reference("Problem")}
     code = {**_TEXT, "description": f"One of {', '.join(PROBLEMS)}."}

@@ -1,6 +1,7 @@
 """Convert a contract's values to and from JSON, and describe their types as OpenAPI schemas.
 
 An `Id` or `Hash` is hexadecimal, a row is an object, and a compound key is an object with `key1`, `key2` and so on.
+An `int` is a decimal string, because JavaScript and jq silently round JSON numbers from 2^53 on.
 """
 
 import re
@@ -15,9 +16,30 @@ from p2pledger.primitives.errors import InvalidInput
 Schema: TypeAlias = dict[str, Any]
 
 _HEX = "[0-9a-fA-F]"
-INTEGER: Schema = {"type": "integer", "format": "int64", "minimum": INT_MIN, "maximum": INT_MAX}
+HEIGHT: Schema = {"type": "integer", "format": "int64", "minimum": 0}
+NUMBER_MAX = 2**53 - 1
+"""The largest JSON number that a request may have. The client may have rounded a larger one without noticing."""
+
+
+def _digits_up_to(most: int) -> str:
+    """Return a pattern for the numbers from 0 to `most`, because a schema cannot give a string a maximum."""
+    text = str(most)
+    smaller = [
+        f"{text[:place]}[0-{int(digit) - 1}][0-9]{{{len(text) - place - 1}}}"
+        for place, digit in enumerate(text)
+        if digit != "0"
+    ]
+    return "|".join([f"[0-9]{{1,{len(text) - 1}}}", *smaller, text])
+
+
+_INT_TEXT: Schema = {
+    "type": "string",
+    "pattern": f"^(-?({_digits_up_to(INT_MAX)})|{INT_MIN})$",
+    "description": "A signed 64-bit integer as a decimal string, which no JSON parser rounds.",
+    "example": "7",
+}
+_INT_NUMBER: Schema = {"type": "integer", "format": "int64", "minimum": -NUMBER_MAX, "maximum": NUMBER_MAX}
 _SCALARS: dict[str, Schema] = {
-    "int": INTEGER,
     "bool": {"type": "boolean"},
     "str": {"type": "string"},
     "Id": {
@@ -28,7 +50,7 @@ _SCALARS: dict[str, Schema] = {
     "Hash": {"type": "string", "pattern": f"^{_HEX}{{64}}$", "description": "64 hexadecimal digits."},
     "Code": {"type": "string", "pattern": CODE_PATTERN, "maxLength": CODE_MAX, "description": CODE_RULE},
 }
-_JSON_TYPES = {"int": (int, "a whole number"), "bool": (bool, "true or false")}
+_JSON_TYPES = {"int": (str, 'a whole number, such as 7 or "7"'), "bool": (bool, "true or false")}
 
 
 def to_json(value: Any) -> Any:
@@ -37,6 +59,8 @@ def to_json(value: Any) -> Any:
         return {name: to_json(one) for name, one in value.items()}
     if isinstance(value, tuple):
         return [to_json(one) for one in value]
+    if type(value) is int:
+        return str(value)
     return value.hex() if isinstance(value, bytes) else value
 
 
@@ -62,6 +86,10 @@ def _from_json(value: Any, kind: Type, where: str) -> Any:
         return tuple(_from_json(one, kind.parts[0], f"{where}[{place}]") for place, one in enumerate(value))
     if kind.fields:
         return object_from_json(value, dict(zip(kind.fields, kind.parts, strict=True)), where, kind.default_by_field)
+    if kind.name == "int" and type(value) is int:
+        if abs(value) > NUMBER_MAX:
+            raise InvalidInput(f"{where} must be a string: from 2^53 on, a JSON number may have been rounded")
+        return value
     expected, in_words = _JSON_TYPES.get(kind.name, (str, "a string"))
     if type(value) is not expected:
         raise InvalidInput(f"{where} must be {in_words}")
@@ -104,6 +132,8 @@ class Schemas:
         """Return the schema of a value in a response."""
         if kind.is_tuple:
             return {"type": "array", "items": self.output(kind.parts[0]), "maxItems": ITEMS_MAX}
+        if kind.name == "int":
+            return self.named("Int64", _INT_TEXT)
         if not kind.parts:
             return _SCALARS[kind.name]
         names = kind.fields or [f"key{number + 1}" for number in range(len(kind.parts))]
@@ -117,6 +147,8 @@ class Schemas:
         if kind.fields:
             members = dict(zip(kind.fields, kind.parts, strict=True))
             return self.named(f"{kind.name}Input", self.inputs(members, words, kind.default_by_field))
+        if kind.name == "int":
+            return self.named("Int64OrNumber", {"anyOf": [self.output(kind), _INT_NUMBER]})
         if kind.name == "str" and words:
             return self.named("Word", {"type": "string", "enum": sorted(words)})
         return _SCALARS[kind.name]

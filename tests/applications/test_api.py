@@ -43,7 +43,7 @@ def problem(response):
 
 
 def free(api, ward):
-    return ok(api.http.get("/contracts/beds/tables/wards/row", params={"key": ward}))["value"]["free"]
+    return int(ok(api.http.get("/contracts/beds/tables/wards/row", params={"key": ward}))["value"]["free"])
 
 
 def book(client, ward, key):
@@ -65,7 +65,7 @@ def test_a_key_executes_once_and_is_looked_up_by_call_and_transaction(api, ward)
     with ThreadPoolExecutor(6) as pool:
         first, *others = pool.map(lambda _: ok(book(api.http, ward, "once")), range(6))
     assert others == [first] * 5 and free(api, ward) == 99
-    assert first["events"][0]["fields"] == {"ward": ward, "free": 99}
+    assert first["events"][0]["fields"] == {"ward": str(ward), "free": "99"}
     status = {"id": "once", "state": "committed", "transaction": first["transaction"], "result": first}
     assert ok(api.http.get("/calls/once")) == ok(api.http.get(f"/transactions/{first['transaction']}")) == status
     assert problem(book(api.http, ward + 1, "once")) == (422, "key-reused")
@@ -102,19 +102,20 @@ def test_a_key_survives_a_kill_even_if_its_receipt_was_not_stored(api, ward):
 
 
 def test_every_type_makes_the_round_trip_and_rows_are_listed(api):
+    most = str(2**63 - 1)
     for number in range(1, 4):
-        order = {**ORDER, "order": f"{number:032x}", "lines": [{"code": "J1100"}, {"code": "A2", "units": 2**63 - 1}]}
+        order = {**ORDER, "order": f"{number:032x}", "lines": [{"code": "J1100"}, {"code": "A2", "units": most}]}
         ok(api.http.post("/contracts/orders/actions/place", json=order))
         ok(api.http.post("/contracts/orders/actions/stock", json={"shelf": 1, "code": f"A{number}", "units": -5}))
-    lines = [{"code": "J1100", "units": 1}, {"code": "A2", "units": 2**63 - 1}]
+    lines = [{"code": "J1100", "units": "1"}, {"code": "A2", "units": most}]
     listing = "/contracts/orders/indexes/by_stage/rows"
     first = ok(api.http.get(listing, params={"where_stage": "paid", "limit": 2}))
     last = ok(api.http.get(listing, params={"where_stage": "paid", "after": first["next"]}))
     assert first["rows"] + last["rows"] == [{"key": f"{n:032x}", "value": ORDER | {"lines": lines}} for n in (1, 2, 3)]
     assert "next" not in last
     shelves = ok(api.http.get("/contracts/orders/tables/shelves/rows?where_key1=1"))["rows"]
-    assert shelves == [{"key": {"key1": 1, "key2": f"A{number}"}, "value": -5} for number in (1, 2, 3)]
-    assert ok(api.http.get("/contracts/orders/tables/shelves/row", params=shelves[0]["key"]))["value"] == -5
+    assert shelves == [{"key": {"key1": "1", "key2": f"A{number}"}, "value": "-5"} for number in (1, 2, 3)]
+    assert ok(api.http.get("/contracts/orders/tables/shelves/row", params=shelves[0]["key"]))["value"] == "-5"
 
 
 def test_events_come_in_pages_and_as_a_stream_that_resumes(api, ward):
@@ -152,9 +153,9 @@ def test_a_token_is_limited_and_its_revocation_ends_its_stream(api, ward):
 @pytest.mark.parametrize(
     ("path", "options", "expected"),
     [
-        (BOOK, {"json": {"ward": "1"}}, (400, "invalid-request")),
+        (BOOK, {"json": {"ward": "1.0"}}, (400, "invalid-request")),
         (BOOK, {"json": {"ward": True}}, (400, "invalid-request")),
-        (BOOK, {"json": {"ward": 2**63}}, (400, "invalid-request")),
+        (BOOK, {"json": {"ward": 2**53}}, (400, "invalid-request")),
         (BOOK, {"json": {"ward": 1, "name": "Alice"}}, (400, "invalid-request")),
         (BOOK, {"json": {"ward": 1}, "headers": {"Idempotency-Key": "a/b"}}, (400, "invalid-request")),
         (BOOK, {"json": {"ward": 1}, "headers": {"Contract-Version": "2"}}, (409, "contract-changed")),

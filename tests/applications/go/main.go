@@ -23,7 +23,10 @@ func main() {
 		r.Header.Set("Authorization", "Bearer "+os.Args[2])
 		return nil
 	})))
-	id, key, stage, units, wait := strings.Repeat("60", 16), "go-1", "open", int64(1<<53+1), 30
+	id, key, stage, wait := strings.Repeat("60", 16), "go-1", "open", 30
+	var units, shelf Int64OrNumber
+	must(0, units.FromInt64("9007199254740993"))
+	must(0, shelf.FromInt64OrNumber1(606060))
 	params := &CallPlaceParams{IdempotencyKey: &key}
 	order := PlaceArguments{
 		Order: id, Stage: Open, Papers: strings.Repeat("ab", 32), Lines: []LineInput{{Code: "J1100", Units: &units}},
@@ -43,6 +46,6 @@ func main() {
 	event := must(client.EventsWithResponse(ctx, &EventsParams{Cursor: &placed.Cursor, Wait: &wait})).JSON200.Events[0]
 	fmt.Println("event:", event.Name, event.Transaction == placed.Transaction)
 
-	refused := must(client.CallTakeWithResponse(ctx, nil, TakeArguments{Shelf: 606060, Code: "G0"})).ApplicationproblemJSON409
+	refused := must(client.CallTakeWithResponse(ctx, nil, TakeArguments{Shelf: shelf, Code: "G0"})).ApplicationproblemJSON409
 	fmt.Println("refused:", refused.Code, *refused.Reason)
 }
