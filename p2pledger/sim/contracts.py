@@ -1,7 +1,8 @@
 """Run a deployed contract or policy in the simulator: the members vote it in amid the faults, and then use it.
 
-A run fails if a call ends with a fault, such as a division by zero, or if an action is called but never succeeds. It
-also fails for everything that fails any other workload. docs/guides/test-your-contract.md is the guide.
+A run fails if a call ends with a fault, such as a division by zero, if an action is called but never succeeds, or if
+no call is made at all. It also fails for everything that fails any other workload.
+docs/guides/test-your-contract.md is the guide.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -27,7 +28,7 @@ from p2pledger.rules import four, three
 from p2pledger.sim.deployed.people import People
 from p2pledger.sim.deployed.programs import DEFAULT_NAME, Programs
 from p2pledger.sim.deployed.report import ContractNotation
-from p2pledger.sim.deployed.results import Results
+from p2pledger.sim.deployed.results import Results, has_calls
 from p2pledger.sim.failure import CheckFailed
 from p2pledger.sim.history import History, Request
 from p2pledger.sim.people import AccessAttempt, Participant
@@ -206,18 +207,26 @@ class ContractWorkload(Workload):
         self.__results.record(request, state)
 
     def needs_more_rounds(self, history: History) -> bool:
-        """Return whether the setup is unfinished, or some action has not succeeded and still might."""
-        if not (self.__is_deployed and self.__has_people) or self.__results.never_accepted(history):
+        """Return whether the setup is unfinished, nothing was called, or some action still has to succeed."""
+        if not (self.__is_deployed and self.__has_people and has_calls(history)) or self.__results.never_accepted(
+            history
+        ):
             return True
         return self.__call_rounds < CALL_ROUNDS_MIN and not self.__results.has_tried_everything()
 
     def check_coverage(self, history: History) -> None:
-        """Raise AssertionError if the setup never finished, or an action was called but never succeeded."""
+        """Raise AssertionError if the setup never finished, nothing was called, or an action never succeeded."""
         if not (self.__is_deployed and self.__has_people):
             notation = self.__notation
             refused = [f"{one.text} → {notation.result(one)}" for one in history.executed() if not one.is_ok]
             lacking = "register the people" if self.__is_deployed else "deploy the programs"
             raise CheckFailed(f"No call was made, because the members could not {lacking}", *refused[-3:])
+        if not has_calls(history):
+            raise CheckFailed(
+                "The workload made no call, so the run has tested nothing",
+                f"{type(self).__name__}.calls returned nothing in {self.__call_rounds} rounds",
+                'return or yield each call with its sender, as in `yield 0, self.call("action", ...)`',
+            )
         self.__results.check_accepted(history)
 
     def call_counts(self) -> CallCounts:

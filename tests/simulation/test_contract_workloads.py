@@ -116,6 +116,12 @@ def test_a_run_that_deploys_nothing_fails(monkeypatch):
     assert "could not deploy the programs" in failure_of(Repeating(("square", 3)))
 
 
+def test_a_workload_that_makes_no_call_fails(monkeypatch):
+    monkeypatch.setattr("p2pledger.sim.campaign.EXTRA_ROUNDS_MAX", 15)
+    report = failure_of(Repeating())
+    assert report.startswith("The workload made no call") and "Repeating.calls returned nothing" in report
+
+
 def test_a_plan_without_rounds_makes_no_calls():
     assert not +run_plan(replace(SHORT, rounds=0), Repeating(("share", 7, 0))).calls
 

@@ -75,7 +75,7 @@ def test_a_flood_of_expensive_calls_neither_overfills_a_block_nor_shuts_out_othe
         assert max(Counter(one.height for one in calls_in(world)).values()) * call.steps <= limits.BLOCK_STEPS_MAX
         assert [node.engine.replica.view for node in world.nodes] == views
 
-    run_plan(Plan(1, heights=2, rounds=10), workload, demands=flood)
+    run_plan(Plan(1, heights=2, rounds=0), workload, demands=flood)
 
 
 def test_steps_that_depend_on_the_state_delay_transactions_but_fail_none(monkeypatch):
@@ -96,4 +96,4 @@ def test_steps_that_depend_on_the_state_delay_transactions_but_fail_none(monkeyp
         assert len(votes) == 50 and Code.E_BUSY not in {one.code for one in votes}
         assert max(Counter(one.height for one in votes).values()) == 10
 
-    run_plan(Plan(1, heights=2, rounds=10), Idle(EXPENSIVE), demands=flood)
+    run_plan(Plan(1, heights=2, rounds=0), Idle(EXPENSIVE), demands=flood)

@@ -137,6 +137,11 @@ class Results:
         return CallResult("faulted" if program.is_fault(reason) else "refused", program.reasons[reason])
 
 
+def has_calls(history: History) -> bool:
+    """Return whether any call or access request has been submitted."""
+    return any(isinstance(one, ContractCall | AccessRequest) for request in history for one in request.operations)
+
+
 def decision_of(request: Request) -> AccessDecided:
     """Return the decision in the receipt of an access request that was executed."""
     return decode(AccessDecided, request.events[0], limits.STATE_VALUE_BYTES_MAX)
