@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import trio
@@ -11,7 +12,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from p2pledger.api import limits, openapi
-from p2pledger.api.problems import Problem, problem_of
+from p2pledger.api.problems import Problem
 from p2pledger.api.replies import EventStream, event_json, refusal_problem, result_json, status_json
 from p2pledger.api.requests import header, json_body, parameters, whole_number
 from p2pledger.api.tokens import ApiToken
@@ -25,7 +26,7 @@ from p2pledger.primitives.errors import InvalidInput, Rejected, Unavailable
 from p2pledger.sdk.calls import check_call_id, new_call_id
 from p2pledger.sdk.events import NOW, Position
 from p2pledger.sdk.journal import JournalEntry
-from p2pledger.sdk.results import Event, OutcomeUnknown
+from p2pledger.sdk.results import Event
 from p2pledger.sdk.session import ROWS_AT_ONCE, ContractSession, LedgerSession
 
 _GATHER_S = 0.05
@@ -80,27 +81,16 @@ class Handlers:
         def build(contract: Contract) -> ContractCall:
             return contract.operation(action, **object_from_json(body, contract.action(action).inputs, "the body"))
 
-        contract, calls = await self._contract_for_call(caller, key), self._session.calls
-        if await calls.find(caller.call_id(key)) is None:  # A repetition gets its first answer, whatever has changed.
-            _require_callable(contract, action, version)
-        await calls.prepare(caller.call_id(key), contract, build)
-        try:
-            status = await calls.decide(caller.call_id(key))
-        except (OutcomeUnknown, Rejected) as error:
-            raise problem_of(error, call=key) from error
+        calls, call_id = self._session.calls, caller.call_id(key)
+        async with calls.guard(call_id):  # An earlier request with this key may have sent the call.
+            contract = await self._contract(caller)
+            if await calls.find(call_id) is None:  # A repetition gets its first answer, whatever has changed.
+                _require_callable(contract, action, version)
+            await calls.prepare(call_id, contract, build)
+        status = await calls.decide(call_id)
         if status.result is None:
             raise refusal_problem(key, contract.name, status, caller.token)
         return JSONResponse(result_json(key, status.result))
-
-    async def _contract_for_call(self, caller: Caller, key: str) -> Contract:
-        """Return the contract. In an outage, a repeated call must not be told that nothing was sent."""
-        try:
-            return await self._contract(caller)
-        except Unavailable as error:
-            entry = await self._session.calls.find(caller.call_id(key))
-            if entry is not None and entry.attempts:
-                raise Problem("outcome-unknown", str(error), call=key) from error
-            raise
 
     async def lookup_call(self, caller: Caller) -> Response:
         key = check_call_id(caller.request.path_params["id"])
@@ -116,7 +106,8 @@ class Handlers:
         parameters(caller.request, ())
         own = caller.call_id("")
         if entry is None or not entry.id.startswith(own) or not caller.token.covers(entry.operation.name):
-            raise Problem("not-found", "this application has made no such call through this API")
+            days = self._session.calls.journal.days
+            raise Problem("not-found", f"this application has made no such call through this API in {days} days")
         status = await self._session.calls.lookup(entry.id)
         return JSONResponse(status_json(entry.id.removeprefix(own), entry.operation.name, status, caller.token))
 
@@ -152,12 +143,10 @@ class Handlers:
         limit = whole_number(given, "limit", limits.EVENTS_MAX, limits.PAGE_DEFAULT)
         wait_s = whole_number(given, "wait", limits.WAIT_S_MAX, 1)
         start, name = await streams.position(given.get("cursor", NOW)), (await self._contract(caller)).name
-        events, position = await streams.read(name, start, limit, wait_s)
+        read = partial(streams.read, name, application=caller.token.application)
+        events, position = await read(start, limit, wait_s)
         with suppress(Unavailable):  # The next page reports it.
-            while (
-                0 < len(events) < limit
-                and (more := await streams.read(name, position, limit - len(events), _GATHER_S))[0]
-            ):
+            while 0 < len(events) < limit and (more := await read(position, limit - len(events), _GATHER_S))[0]:
                 events, position = events + more[0], more[1]
         caller.check_again()
         return JSONResponse({"events": [*map(event_json, events)], "next": str(position)})
@@ -166,11 +155,13 @@ class Handlers:
         cursor = parameters(caller.request, ("cursor",)).get("cursor", NOW)
         resumed, streams = header(caller.request, "last-event-id"), self._session.streams
         start, name = await streams.position(resumed or cursor), (await self._contract(caller)).name
-        await streams.read(name, start, 1, _FIRST_ANSWER_S)
+        await streams.read(name, start, 1, _FIRST_ANSWER_S, caller.token.application)
 
         async def read(position: Position) -> tuple[list[Event], Position]:
             try:
-                return await streams.read(name, position, limits.PAGE_DEFAULT, limits.KEEP_ALIVE_S)
+                return await streams.read(
+                    name, position, limits.PAGE_DEFAULT, limits.KEEP_ALIVE_S, caller.token.application
+                )
             finally:
                 caller.check_again()
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from p2pledger.api import limits
 from p2pledger.api.problems import MEDIA_TYPE, PROBLEMS
-from p2pledger.api.values import INTEGER, Schema, Schemas, object_schema, reference
+from p2pledger.api.values import HEIGHT, Schema, Schemas, object_schema, reference
 from p2pledger.contracts.listing import filters
 from p2pledger.contracts.program import Function, Program
 from p2pledger.sdk.calls import CALL_ID
@@ -54,7 +54,12 @@ def describe(name: str, version: int, program: Program) -> dict[str, Any]:
 def _action(name: str, function: Function, version: int, schemas: Schemas) -> Schema:
     arguments = schemas.named(f"{name}Arguments", schemas.inputs(function.inputs, function.words))
     parameters = [
-        _parameter("Idempotency-Key", _pattern(CALL_ID), "The call's id. Repeating it never executes twice.", "header"),
+        _parameter(
+            "Idempotency-Key",
+            _pattern(CALL_ID),
+            "The call's id. Repeating it within 30 days never executes twice.",
+            "header",
+        ),
         _parameter("Contract-Version", {"type": "integer", "enum": [version]}, "Refuse any other version.", "header"),
     ]
     return {
@@ -70,7 +75,7 @@ def _row(table: str, program: Program, schemas: Schemas) -> Schema:
     parameters = [
         _parameter(name, schemas.output(kind), "The key, or a part of it.") | {"required": True} for name, kind in parts
     ]
-    reply = object_schema({"value": schemas.output(program.tables[table].value), "height": INTEGER})
+    reply = object_schema({"value": schemas.output(program.tables[table].value), "height": HEIGHT})
     return _operation(f"get_{table}", f"Read a row of {table}.", parameters, schemas.named(f"{table}Value", reply))
 
 
@@ -79,7 +84,7 @@ def _rows(source: str, table: str, program: Program, schemas: Schemas) -> Schema
     entry = object_schema({"key": schemas.output(types.key), "value": schemas.output(types.value)})
     members = {
         "rows": {"type": "array", "items": schemas.named(f"{table}Entry", entry)},
-        "height": INTEGER,
+        "height": HEIGHT,
         "next": {**_TEXT, "description": "Pass it as `after` for the next page. The last page has none."},
         "is_complete": {"type": "boolean", "description": "Whether it is also proven that no row was left out."},
     }
@@ -119,11 +124,11 @@ def _common_schemas(rows: Sequence[Schema]) -> dict[str, Schema]:
         "description": "The row that `name` names, as the version that emitted it declares it.",
         "anyOf": [*rows, {"type": "object", "additionalProperties": True}],
     }
-    place = {"cursor": _TEXT, "transaction": _TEXT, "height": INTEGER}
+    place = {"cursor": _TEXT, "transaction": _TEXT, "height": HEIGHT}
     state = {**_TEXT, "enum": ["unsent", "pending", "dropped", "committed", "refused"]}
     status = {"transaction": _TEXT, "result": reference("CallResult"), "refusal": reference("Problem")}
     code = {**_TEXT, "description": f"One of {', '.join(PROBLEMS)}."}
-    about_call = {"call": _TEXT, "transaction": _TEXT, "reason": _TEXT}
+    about_call = {"call": _TEXT, "transaction": _TEXT, "reason": _TEXT, "rejection": _TEXT}
     return {
         "Event": object_schema({"name": _TEXT, "fields": fields, **place}),
         "EventPage": object_schema({"events": events, "next": _TEXT}),

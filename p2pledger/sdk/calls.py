@@ -2,7 +2,9 @@
 
 import re
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import TypeVar, TypeVarTuple
 
@@ -11,11 +13,19 @@ from msgspec import structs
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.client.contracts import Contract, EventDecoder, fetch_program, open_contract
-from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.nonce_proofs import Verdict
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.registry import decode_event
-from p2pledger.primitives.errors import Code, InvalidInput, StoreError, Unavailable, refusal_of
+from p2pledger.primitives.errors import (
+    Code,
+    ConfigError,
+    InvalidInput,
+    P2PLedgerError,
+    Rejected,
+    StoreError,
+    refusal_of,
+)
 from p2pledger.sdk.events import Position
 from p2pledger.sdk.journal import CallJournal, JournalEntry
 from p2pledger.sdk.results import CallIdReused, CallResult, CallStatus, Event, OutcomeUnknown, UnknownCall
@@ -25,6 +35,8 @@ Ts = TypeVarTuple("Ts")
 
 CALL_ID = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}"
 """The pattern of an id that a caller chooses."""
+current_call = ContextVar[str | None]("current_call", default=None)
+"""The id of the call that this task has begun to send, for whoever cancels the task."""
 
 
 def new_call_id() -> str:
@@ -66,13 +78,18 @@ class Calls:
                 return
         earlier = await self._version_of(entry.operation) if entry.operation.name == contract.name else None
         if earlier is None or not _builds(build, earlier, entry.operation):
-            raise CallIdReused(
+            reused = CallIdReused(
                 f"this id belongs to a different call, of {entry.operation.name}.{entry.operation.action}; "
                 "repeat that call exactly, or choose a new id"
             )
+            reused.call_id = call_id
+            raise reused
 
     async def send(self, call_id: str) -> CallResult:
-        """Send or resume a prepared call, and return its result. Raises Refused, Rejected or Unavailable."""
+        """Send or resume a prepared call, and return its result. Raises Refused or OutcomeUnknown.
+
+        Any other error means that the call has not been signed.
+        """
         status = await self.decide(call_id)
         if status.refusal is not None:
             raise status.refusal
@@ -81,18 +98,37 @@ class Calls:
 
     async def decide(self, call_id: str) -> CallStatus:
         """Do as `send`, but return a refusal instead of raising it."""
-        entry = await self._entry(call_id)
-        attempts = _StoredAttempts(self, call_id, entry.attempts)
-        try:
+        async with self.guard(call_id):
+            entry = await self._entry(call_id)
             executed = entry.executed
             if executed is None:
-                executed = (await self._ledger.submit_once(attempts, entry.operation)).executed
-                await self._stored(self.journal.settle, call_id, executed)
+                attempts = _StoredAttempts(self, call_id, entry.attempts)
+                executed = await self._settle(call_id, await self._ledger.submit_once(attempts, entry.operation))
             return await self._status(entry, executed)
-        except (Unavailable, StoreError) as error:
-            if not attempts.signed:
+
+    @asynccontextmanager
+    async def guard(self, call_id: str) -> AsyncIterator[None]:
+        """Turn errors into OutcomeUnknown, unless the journal shows that nobody has signed this call.
+
+        That includes Rejected. A rejection has no proof, and any node that has seen the transaction can still order it.
+        """
+        current_call.set(call_id)
+        try:
+            yield
+        except (OutcomeUnknown, CallIdReused):
+            raise
+        except Exception as error:
+            if await self._is_unsigned(call_id):
                 raise
-            raise OutcomeUnknown(call_id, str(error)) from error
+            reason = str(error) if isinstance(error, P2PLedgerError) else type(error).__name__
+            raise OutcomeUnknown(call_id, reason, error.code if isinstance(error, Rejected) else None) from error
+
+    async def _is_unsigned(self, call_id: str) -> bool:
+        try:
+            entry = await self.find(call_id)
+        except (StoreError, ConfigError):
+            return False
+        return entry is None or not entry.attempts
 
     async def lookup(self, call_id: str) -> CallStatus:
         """Return what has become of a call, without sending it. Raises UnknownCall or Unavailable."""
@@ -105,8 +141,7 @@ class Calls:
         if isinstance(found, Verdict):
             is_current = (await self._entry(call_id)).attempts == entry.attempts  # It may have been signed again.
             return CallStatus(call_id, "dropped" if found is Verdict.LOST and is_current else "pending")
-        await self._stored(self.journal.settle, call_id, found.executed)
-        return await self._status(entry, found.executed)
+        return await self._status(entry, await self._settle(call_id, found))
 
     async def find(self, call_id: str) -> JournalEntry | None:
         """Return the stored call with this id, or None."""
@@ -120,13 +155,22 @@ class Calls:
         entry = await self.find(call_id)
         if entry is None:
             where = self.journal.path or "this process's memory (pass journal=FILE to keep calls across processes)"
-            raise UnknownCall(f"there is no call with the id {call_id!r} in {where}")
+            raise UnknownCall(
+                f"there is no call with the id {call_id!r} in {where}; "
+                f"calls are forgotten {self.journal.days} days after their receipt"
+            )
         return entry
+
+    async def _settle(self, call_id: str, receipt: Receipt) -> Executed:
+        chain_ms = receipt.evidence.anchor.headers[-1].time_ms
+        await self._stored(self.journal.settle, call_id, receipt.executed, chain_ms)
+        return receipt.executed
 
     async def _status(self, entry: JournalEntry, executed: Executed) -> CallStatus:
         receipt, contract = executed.receipt, await self._version_of(entry.operation)
         if receipt.code != Code.OK:
             refusal = await contract.error_for(entry.operation, refusal_of(receipt.code))
+            refusal.call_id = entry.id
             return CallStatus(entry.id, "refused", receipt.transaction, refusal=refusal)
         decoder, start = (
             EventDecoder(self._ledger, {entry.operation.program: contract.program}),

@@ -15,7 +15,9 @@ from typing import Any, TypeAlias, TypeVar
 import trio
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sdk.calls import current_call
 from p2pledger.sdk.journal import CallJournal
+from p2pledger.sdk.results import OutcomeUnknown
 from p2pledger.sdk.session import LedgerSession, open_session
 from p2pledger.sdk.target import Target
 
@@ -76,9 +78,18 @@ class _TrioThread:
                     _finish(future, await work(self._session), None)
                 except Exception as error:
                     _finish(future, None, error)
+                finally:
+                    if not future.done() and (call_id := current_call.get()) is not None:
+                        _finish(future, None, self._interrupted(call_id))
 
         if self._is_open:
             self._nursery.start_soon(task)
+
+    def _interrupted(self, call_id: str) -> OutcomeUnknown:
+        reason = "The connection was closed meanwhile"
+        if self._session.calls.journal.path is None:
+            reason += ", and without journal=FILE its ids are lost, so check the contract's rows instead"
+        return OutcomeUnknown(call_id, reason)
 
     def _on_done(self, scope: trio.CancelScope, future: Future[Any]) -> None:
         self._pending.discard(future)
@@ -111,7 +122,7 @@ class Runner:
     def __init__(self, target: Target) -> None:
         """Raises ConfigError if the journal cannot be opened."""
         self._target = target
-        self._journal: CallJournal | None = CallJournal(target.journal, target.chains)
+        self._journal: CallJournal | None = self._open_journal()
         self._thread: _TrioThread | None = None
         self._is_closed = False
         self._lock = threading.Lock()
@@ -123,7 +134,7 @@ class Runner:
         with self._lock:
             if self._is_closed:
                 raise Closed("the connection is closed; connect again")
-            self._journal = self._journal or CallJournal(self._target.journal, self._target.chains)
+            self._journal = self._journal or self._open_journal()
             thread = self._thread = self._thread or _TrioThread(self._target, self._journal)
         if threading.current_thread() is thread.thread:
             raise RuntimeError("a function passed to `run` must use the trio client that it is given")
@@ -143,6 +154,9 @@ class Runner:
             self._thread.thread.join()
         if self._journal is not None:
             self._journal.close()
+
+    def _open_journal(self) -> CallJournal:
+        return CallJournal(self._target.journal, self._target.chains, self._target.journal_days)
 
     def _forget_parent(self) -> None:
         """Start afresh in a child. The parent's calls in memory are dropped, or both processes could send them."""
