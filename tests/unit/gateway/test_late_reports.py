@@ -55,10 +55,12 @@ async def sentences(place: Place) -> list[str]:
 
 @pytest.mark.usefixtures("without_leases")
 async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(place: Place) -> None:
-    place.revoke("ann", await outage(place))
+    card, shown_ms = await outage(place), place.chain.now_ms
+    place.revoke("ann", card)
     place.node.is_stuck = False
     await send_journal(place)
     assert (len(place.running.journal), place.running.journal.contradicted) == (0, 2)
+    assert sorted(shown_in_outage_ms(line.access_id) or 0 for line in place.log("ann")[1:]) == [0, shown_ms, shown_ms]
     said = await sentences(place)
     assert len(said) == 3 and all(one.startswith("Was shown up to 1 record") and "refused" in one for one in said)
     assert "3 times" in (await place.get("Patient/ann/$accounting", "audit")).text
