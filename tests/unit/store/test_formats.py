@@ -150,3 +150,10 @@ for _ in range(2):
 loaded()
 """
     assert subprocess.check_output([sys.executable, "-c", script, tmp_path / "office.db"]) == b"\nsqlalchemy\n"
+
+
+@pytest.mark.parametrize("journal", ["rollback", "wal"])
+def test_every_commit_to_a_file_is_synced(tmp_path, journal):
+    """SQLite's level 2 is FULL. At level 1, a power cut can undo the last commits to a write-ahead log."""
+    with Store(Location(tmp_path / "own.db", journal=journal), KEYS).connect() as connection:
+        assert connection.run(Statement("PRAGMA synchronous", is_change=False)) == [(2,)]
