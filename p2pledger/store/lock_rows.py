@@ -99,8 +99,9 @@ class LockRow:
             has_ended.set()
             _held.reset(outer)
             self.is_released = not self._is_lost
-            with trio.CancelScope(shield=True), suppress(StoreError):  # The row ends by itself.
-                await trio.to_thread.run_sync(self._release)
+            if not self._is_lost:  # In an outage, a holder of many locks would wait for the server once for each.
+                with trio.CancelScope(shield=True), suppress(StoreError):  # The row ends by itself.
+                    await trio.to_thread.run_sync(self._release)
         if scope.cancelled_caught:
             raise self._loss()
 

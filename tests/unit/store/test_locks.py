@@ -155,6 +155,7 @@ class TestOnAServer:
 
     async def test_a_holder_is_cancelled_while_its_renewal_hangs(self, store, postgres, monkeypatch):
         monkeypatch.setattr(lock_rows, "LIFETIME_S", 1.0)
+        monkeypatch.setattr(lock_rows.LockRow, "_release", lambda _: pytest.fail("this would hang too"))
         with postgres.connect() as blocker, pytest.raises(LockLost):
             async with store.locks.hold("sender"):
                 with blocker.transaction():
