@@ -8,8 +8,8 @@ transaction that it begins under the lock also checks the token before it commit
 
 import secrets
 import time
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from threading import Event
 from typing import TYPE_CHECKING
@@ -37,6 +37,16 @@ _held: ContextVar[tuple["LockRow", ...]] = ContextVar("held_locks", default=())
 def held_locks(database: "Database") -> list["LockRow"]:
     """Return the locks in a database under which the calling task or thread works."""
     return [lock for lock in _held.get() if lock.database is database and not lock.is_released]
+
+
+@contextmanager
+def unfenced() -> Iterator[None]:
+    """Write regardless of the calling task's locks, as a group commit must, which carries other tasks' changes too."""
+    outer = _held.set(())
+    try:
+        yield
+    finally:
+        _held.reset(outer)
 
 
 class RowLocks(Locks):

@@ -25,6 +25,7 @@ from p2pledger.http.turns import Turn
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
 from p2pledger.store.errors import LockBusy
+from p2pledger.store.lock_rows import unfenced
 from p2pledger.store.queues import Batch, Item, NewItem
 from p2pledger.store.store import Store
 from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
@@ -64,7 +65,7 @@ class DetailQueue:
         """Return once the details are durable, even if the request is cancelled meanwhile."""
         answer, batch = _Answer(details, [lease_id for one in details for lease_id in leases_in(one)]), self._next
         batch.append(answer)
-        with trio.CancelScope(shield=True):
+        with trio.CancelScope(shield=True), unfenced():
             async with Turn(self._writing):
                 if batch is self._next:
                     self._next = []

@@ -17,6 +17,7 @@ from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.primitives.errors import StoreError
+from p2pledger.store.lock_rows import LockRow
 from p2pledger.store.queues import Queue
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.gateway.stores import LEASE, PID, detail, stores_in
@@ -90,6 +91,15 @@ async def test_a_delivery_while_a_lease_is_being_sealed_counts_once(tmp_path: Pa
     monkeypatch.setattr(Queue, "peek", deliver_and_peek)
     await trio.to_thread.run_sync(chains.seal, chains.open_leases(store), store)
     assert (len(queue), [one.close for one in chains.ended_leases(store)]) == (0, [close_for(LEASE, answers)])
+
+
+async def test_a_shared_commit_does_not_depend_on_a_lock_of_the_request_that_makes_it(tmp_path, monkeypatch) -> None:
+    queue = DetailQueue(stores_in(tmp_path), Receiver(tmp_path))
+    await begin(queue, LEASE)
+    monkeypatch.setattr(LockRow, "fence", lambda *_: pytest.fail("other readers' answers would fail with this lock"))
+    async with queue.chains.stores.main.locks.hold("conditions"):
+        await queue.keep([detail(1)])
+    assert len(queue) == 1
 
 
 def test_a_write_whose_announcement_arrives_after_its_result_stays_done(tmp_path: Path) -> None:
