@@ -22,6 +22,7 @@ from p2pledger.gateway.api.responses.formats import compressed, formatted, media
 from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
 from p2pledger.gateway.api.streaming import StreamedResponse, one_by_one, time_limit_s
 from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.disclosure.trail import STORE_SWITCHED
 from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_FOUND, TOO_SLOW, fault_of
 from p2pledger.gateway.hints import sharing_hints
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
@@ -90,7 +91,7 @@ class Middleware:
                     raise RequestError(NO_FORMAT)
                 async with sharing_hints():
                     with trio.move_on_after(limit_s) as timeout:
-                        reply = await handler(request)
+                        reply = await _repeated_after_switch(handler, request)
                 if not timeout.cancelled_caught:  # A write has happened by now, so the time limit no longer applies.
                     return await compressed(request, await formatted(request, reply, media_type))
             return await _refusal(request, TOO_SLOW)
@@ -121,6 +122,16 @@ def without_trailing_slash(app: ASGIApp) -> ASGIApp:
         await app({**scope, "path": path[:-1]} if _TYPE_WITH_SLASH.search(path) else scope, receive, send)
 
     return serve
+
+
+async def _repeated_after_switch(handler: Handler, request: Request) -> HttpReply:
+    """Run a read once more if the switch to the spool has ended its lease. A POST is left to its client."""
+    try:
+        return await handler(request)
+    except Exception as error:
+        if request.method not in ("GET", "HEAD") or fault_of(error) is not STORE_SWITCHED:
+            raise
+    return await handler(request)
 
 
 async def _refusal(request: Request, fault: Fault) -> HttpReply:

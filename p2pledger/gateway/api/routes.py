@@ -304,5 +304,7 @@ class RemoteRoutes:
 
 
 async def _form(request: Request) -> list[tuple[str, str]]:
-    """Return the parameters in the body of a search by POST."""
-    return parse_qsl((await read_body(request, _FORM_BYTES_MAX)).decode(errors="replace"))
+    """Return the parameters in the body of a search. The body is kept, because the middleware may repeat a search."""
+    if "form" not in request.scope:
+        request.scope["form"] = await read_body(request, _FORM_BYTES_MAX)
+    return parse_qsl(request.scope["form"].decode(errors="replace"))

@@ -177,7 +177,7 @@ async def release(
     """Write an answer into the patients' logs, and return it in the form that response writers accept.
 
     Raise NotGranted for a record without a grant, DENIED if a lease was revoked while the answer was put together,
-    and NOT_RECORDED if the log cannot be written.
+    and NOT_RECORDED or STORE_SWITCHED if the log cannot be written.
     """
     trail, records = query.trail, (*page.records, *included)
     for record in records:

@@ -21,6 +21,10 @@ from p2pledger.vault.details_wire import RECORDS_MAX, AccessDetail, Action, Requ
 NOT_RECORDED = Fault(
     503, "transient", "The gateway cannot record this request in its log. Try again later.", retry_s=10
 )
+STORE_SWITCHED = Fault(
+    503, "transient", "The gateway's database has failed during this request. Send it again.", retry_s=1
+)
+"""The request's lease is in the database, which has failed. A new attempt opens a lease in the spool."""
 _log = structlog.get_logger()
 
 
@@ -156,9 +160,11 @@ class Trail:
                 await self.origin.queue.keep(details)
             except StoreError as error:
                 _log.error("access_details_not_kept", reason=str(error))
-                for lease in (lease for one in self.grants for lease in one.leases):
+                leases = [lease for one in self.grants for lease in one.leases]
+                for lease in leases:
                     lease.is_over = True  # Its chain may be sealed, so the next request must not use it.
-                raise RequestError(NOT_RECORDED) from error
+                has_switched = any(one.owner != self.origin.queue.chains.stores.owner for one in leases)
+                raise RequestError(STORE_SWITCHED if has_switched else NOT_RECORDED) from error
 
 
 def _parts(names: Sequence[str]) -> Iterator[tuple[str, ...]]:

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import httpx2
@@ -17,6 +18,7 @@ from msgspec import structs
 from p2pledger.audit.leases import check_leases
 from p2pledger.demo.gateway import free_port
 from p2pledger.gateway import serve, stores
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
 from p2pledger.gateway.disclosure.journal.store import Journal, count_entries
@@ -174,15 +176,24 @@ async def test_reads_go_on_under_a_new_lease_and_a_restart_drains_the_spool(
     async with gateway(place, database, "one") as one:
         assert await statuses(one, 2) == [200] * 2
         database.is_down, database.fails_after_commit = not is_committed, is_committed
-        assert await statuses(one, 4) == [503, 200, 200, 200]
+        assert await statuses(one, 4) == [200] * 4
     database.is_down = False
     place.chain.now_ms += HOUR_MS
     async with gateway(place, database, "one") as restarted:
         ops_app(restarted.running)
         assert shows(restarted.running.registry, "GatewaySpoolWaiting")
         await finish(restarted)
-        assert await proofs(restarted) == [("proven", 2 + is_committed), ("proven", 3)]
+        assert await proofs(restarted) == [("proven", 2 + is_committed), ("proven", 4)]
         assert not shows(restarted.running.registry, "GatewaySpoolWaiting")
+
+
+async def test_a_search_by_post_is_left_to_the_client_to_repeat(place: Place, database: Database) -> None:
+    place.consent("ann")
+    async with gateway(place, database, "one") as one:
+        assert await statuses(one, 1) == [200]
+        database.is_down = True
+        post = partial(one.http.post, f"{one.url}/Observation/_search", data={"patient": "ann"}, headers=one.token())
+        assert ((await post()).status_code, ids(await post())) == (503, ["pulse"])
 
 
 async def test_a_lease_whose_beginning_has_an_unknown_outcome_is_never_opened(place: Place, database: Database) -> None:
@@ -257,10 +268,10 @@ async def test_a_gateway_without_its_database_is_ready_and_says_what_is_wrong(pl
         await one.get(SEARCH)
         assert not shows((await ops.get("/metrics")).text, "GatewayDatabaseDown")
         database.is_down = True
-        assert await statuses(one, 2) == [503, 200] and not one.running.decisions.is_degraded
+        assert await statuses(one, 2) == [200] * 2 and not one.running.decisions.is_degraded
         ready, metrics = await ops.get("/readyz?verbose"), (await ops.get("/metrics")).text
         assert ready.status_code == 200 and f"{DATABASE_CHECK}: the test has stopped the database" in ready.text
-        assert shows(metrics, "GatewayDatabaseDown") and "\np2pledger_gateway_details_waiting 2.0" in metrics
+        assert shows(metrics, "GatewayDatabaseDown") and "\np2pledger_gateway_details_waiting 3.0" in metrics
         assert [name for name, said in (await check_gateway(one.setup)).items() if said != "ok"] == [DATABASE_CHECK]
 
 
@@ -287,7 +298,8 @@ async def test_whole_gateways_read_on_while_the_server_is_frozen_or_stopped(
 ) -> None:
     monkeypatch.setattr(closer, "CLOSE_EVERY_S", 0.5)
     place.consent("ann")
-    schema, answered = server.new_store(), list[int]()
+    schema, answered, attempts, keep = server.new_store(), list[int](), [], DetailQueue.keep
+    monkeypatch.setattr(DetailQueue, "keep", lambda queue, details: attempts.extend(details) or keep(queue, details))
 
     async def start(machine: str) -> Place:
         listen, ops_listen = [f"127.0.0.1:{await free_port()}" for _ in range(2)]
@@ -306,10 +318,10 @@ async def test_whole_gateways_read_on_while_the_server_is_frozen_or_stopped(
         return (await place.http.get(f"http://{each.setup.config.ops_listen}/readyz")).status_code
 
     async def read_on(each: Place) -> None:
-        """Only the request that meets the failure may fail."""
+        """The request that meets the failure is repeated, but may run out of time on a loaded machine."""
         found = await statuses(each, 3)
         answered.extend(found)
-        assert (found[1:], await readiness(each)) == ([200, 200], 200)
+        assert found[0] in (200, 503) and (found[1:], await readiness(each)) == ([200, 200], 200)
 
     one, two = await start("one"), await start("two")
     await wait_for("store_degraded 0.0", one, two)
@@ -337,4 +349,4 @@ async def test_whole_gateways_read_on_while_the_server_is_frozen_or_stopped(
             await trio.sleep(0.2)
     await wait_for("details_waiting 0.0", one)
     details = await place.running.directory.custodian.details(place.people["ann"].did)
-    assert answered.count(200) <= len(details) <= len(answered)
+    assert answered.count(200) <= len(details) <= len(attempts)
