@@ -174,3 +174,17 @@ class Stores:
 def probe(store: Store) -> None:
     """Raise StoreError unless a store accepts a write. A primary that has lost its standby still answers reads."""
     store.put(_PROBES, {b"": b""})
+
+
+def require_own_keys(store: Store) -> None:
+    """Raise UnusableStore if a file was written with another `staff.secret`. A server checks that by itself.
+
+    One row that cannot be decrypted would keep all later accesses and details from being sent.
+    """
+    if not store.count(_PROBES):
+        probe(store)
+    elif store.get(_PROBES, b"") is None:
+        raise UnusableStore(
+            f"{store.location} was written with another staff.secret. Put that one back. To start without what the "
+            f"store holds, including accesses that no log has yet, move {store.location.file.name}* out of the folder"
+        )

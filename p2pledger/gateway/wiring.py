@@ -76,7 +76,7 @@ from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.store import spool_location, store_location
-from p2pledger.gateway.stores import Stores
+from p2pledger.gateway.stores import Stores, require_own_keys
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
@@ -290,6 +290,7 @@ class _Parts:
 async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     """Build all parts of a gateway and open their connections. Raises ConfigError or StoreError."""
     config, stores = setup.config, setup.open_stores()
+    await trio.to_thread.run_sync(require_own_keys, stores.spool or stores.main)
     staff_keys, policy, journal = setup.staff_keys(), setup.label_tables(stores.main), Journal(stores)
     own, store = staff_keys.of("", GATEWAY), stores.main
     epochs = Epochs(setup.founding, setup.folder / "passages")

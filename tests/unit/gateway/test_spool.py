@@ -25,6 +25,7 @@ from p2pledger.gateway.disclosure.journal.store import Journal, count_entries
 from p2pledger.gateway.disclosure.leases import chains, closer
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.health import DATABASE_CHECK, check_gateway, ops_app
+from p2pledger.gateway.people.staff_keys import create_secret
 from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.wiring import GatewaySetup, open_gateway
@@ -273,6 +274,22 @@ async def test_a_gateway_without_its_database_is_ready_and_says_what_is_wrong(pl
         assert ready.status_code == 200 and f"{DATABASE_CHECK}: the test has stopped the database" in ready.text
         assert shows(metrics, "GatewayDatabaseDown") and "\np2pledger_gateway_details_waiting 3.0" in metrics
         assert [name for name, said in (await check_gateway(one.setup)).items() if said != "ok"] == [DATABASE_CHECK]
+
+
+@pytest.mark.parametrize(("url", "name"), [("", "gateway.db"), ("postgresql:///ledger?host={}", "spool.db")])
+async def test_a_gateway_refuses_a_file_of_another_staff_secret(place: Place, url: str, name: str) -> None:
+    setup = setup_on(place, "one", store=StoreSection(url=url.format(place.folder)))  # No server listens there.
+    async with open_gateway(setup):
+        pass
+    (setup.folder / STAFF).unlink()
+    create_secret(setup.folder / STAFF)
+    with pytest.raises(UnusableStore, match=f"{name} was written with another staff.secret"):
+        async with open_gateway(setup):
+            pass
+    for path in [path for path in setup.folder.glob(f"{name}*") if path.is_file()]:
+        path.unlink()
+    async with open_gateway(setup):
+        pass
 
 
 # A real server
