@@ -4,14 +4,14 @@ It consists of sequences, each numbered and hash-linked. The organisation's own 
 its spool, and is copied to the database afterwards, so that any machine can list and anchor it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Annotated
 
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.health.access.emergency import EmergencyAnchor, OfflineOpening
+from p2pledger.health.access.emergency import EmergencyAnchor, OfflineHead, OfflineOpening
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor, sequence_start
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
@@ -21,6 +21,8 @@ from p2pledger.store.rows import Rows
 from p2pledger.store.store import Store
 
 ENTRIES, SEQUENCES = "emergency openings", "emergency sequences"
+_LOST = "lost emergency openings"
+"""The entries that only the chain has, since a restore. The last of a run has its hash, and the others are empty."""
 ORGANISATION = b""
 """The id of the organisation's own sequence."""
 
@@ -80,8 +82,12 @@ class Journal:
         with self.store.reading() as rows:
             numbers = range(after + 1, _progress(rows, sequence).count + 1)
             found = rows.get_many(ENTRIES, (_name(sequence, number) for number in numbers))
+            lost = rows.get_many(_LOST, (_name(sequence, number) for number in numbers))
             previous, entries = _hash_of(rows, sequence, after) if numbers else b"", list[Entry]()
         for number in numbers:
+            if _name(sequence, number) in lost:
+                previous = lost[_name(sequence, number)]
+                continue
             entry = _decoded(found.get(_name(sequence, number)), number)
             if (entry.opening.number, entry.opening.previous) != (number, previous):
                 raise _broken(number)
@@ -93,6 +99,26 @@ class Journal:
         """Note how far a sequence has been passed on. No number ever goes down."""
         with self.store.transaction() as rows:
             _advance(rows, sequence, reached)
+
+    def continue_from(self, head: OfflineHead, set_aside: Callable[[Mapping[int, bytes]], None]) -> bool:
+        """Make the organisation's sequence continue from the chain's, and return whether a restore had left it behind.
+
+        Call this after submitting all entries. Those that the chain has refused have numbers that it has given to other
+        openings. They are passed to `set_aside`, and then removed.
+        """
+        with self.store.transaction() as rows:
+            ours = _progress(rows, ORGANISATION)
+            if head.count <= ours.anchored:
+                return False
+            if head.count <= ours.count and _hash_of(rows, ORGANISATION, head.count) == head.hash:
+                return False
+            names = {one: _name(ORGANISATION, one) for one in range(ours.anchored + 1, max(ours.count, head.count) + 1)}
+            set_aside({one: data for one, name in names.items() if (data := rows.get(ENTRIES, name)) is not None})
+            rows.delete(ENTRIES, names.values())
+            rows.put(_LOST, {name: b"" for one, name in names.items() if one < head.count})
+            rows.put(_LOST, {names[head.count]: head.hash})
+            rows.put(SEQUENCES, {ORGANISATION: encode(Progress(head.count, head.count))})
+        return True
 
     def adopt(self, sequence: bytes, entries: Mapping[int, bytes], anchored: int) -> set[int]:
         """Add encoded entries from another copy of a sequence, and return the numbers of those that contradict ours.
@@ -138,6 +164,8 @@ def _next_place(rows: Rows, sequence: bytes) -> tuple[int, Bytes32]:
 
 def _hash_of(rows: Rows, sequence: bytes, number: int) -> Bytes32:
     """Return the `previous` of the entry after this one."""
+    if known := rows.get(_LOST, _name(sequence, number)):
+        return Bytes32(known)
     if number:
         return _decoded(rows.get(ENTRIES, _name(sequence, number)), number).opening.hash
     return Bytes32(bytes(32)) if sequence == ORGANISATION else sequence_start(sequence)

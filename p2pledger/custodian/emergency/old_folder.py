@@ -30,16 +30,22 @@ def import_folder(folder: Path, store: Store) -> None:
     anchored = (read_old(folder / "anchored") or b"").strip()  # If it is damaged, the chain reports the duplicates.
     paths = [path for path in folder.glob("openings/*") if re.fullmatch("[0-9]+", path.name)]
     entries = {int(path.name): data for path in paths if (data := read_old(path)) is not None}
-    for number in Journal(store).adopt(ORGANISATION, entries, int(anchored) if anchored.isdigit() else 0):
-        make_folder(folder / _CONFLICTS)
-        put_private(folder / _CONFLICTS / f"{number:08d}-{sha256(entries[number])[:4].hex()}", entries[number])
-        sync_folder(folder / _CONFLICTS)
+    parted = Journal(store).adopt(ORGANISATION, entries, int(anchored) if anchored.isdigit() else 0)
+    keep_conflicts(folder, {number: entries[number] for number in parted})
     remove_files(folder / "openings", sorted(paths, reverse=True))  # What is left must show where two copies part.
     remove_files(folder, [folder / "anchored"])
 
 
+def keep_conflicts(folder: Path, entries: Mapping[int, bytes]) -> None:
+    """Durably keep encoded entries whose numbers other openings have. Raises StoreError."""
+    for number, data in entries.items():
+        make_folder(folder / _CONFLICTS)
+        put_private(folder / _CONFLICTS / f"{number:08d}-{sha256(data)[:4].hex()}", data)
+        sync_folder(folder / _CONFLICTS)
+
+
 def conflicts_in(folder: Path) -> list[Path]:
-    """Return the imported entries whose numbers the journal had given to other openings."""
+    """Return the files of `keep_conflicts`."""
     return sorted(folder.glob(f"{_CONFLICTS}/[0-9]*"))
 
 

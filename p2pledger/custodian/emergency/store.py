@@ -18,11 +18,17 @@ from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
-from p2pledger.custodian.emergency.old_folder import CAPSULES, conflicts_in, import_folder
+from p2pledger.custodian.emergency.old_folder import CAPSULES, conflicts_in, import_folder, keep_conflicts
 from p2pledger.custodian.machines import machine_id
 from p2pledger.custodian.service.database import Tables, tables_beside
 from p2pledger.health import state_keys
-from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS, OfflineOpening, opening_bytes, sign_opening
+from p2pledger.health.access.emergency import (
+    ANCHOR_WITHIN_MS,
+    OfflineOpening,
+    decode_offline_head,
+    opening_bytes,
+    sign_opening,
+)
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import SALT_BYTES, commit
 from p2pledger.primitives import limits
@@ -276,14 +282,27 @@ class EmergencyStore:
         count = await self.anchor_own(ledger, done)
         await trio.to_thread.run_sync(self.share_own)
         await trio.to_thread.run_sync(import_folder, self._folder, self._tables)
-        count += await _anchor(self._shared, ledger, done)
+        try:
+            count += await _anchor(self._shared, ledger, done)
+        except Refused as error:
+            if error.code is not Code.E_STATE or not await self._follow_chain(ledger):
+                raise
+        else:
+            await self._follow_chain(ledger)
         if conflicts := await trio.to_thread.run_sync(conflicts_in, self._folder):
             raise StoreError(
-                f"{counted(len(conflicts), 'opening')} from the files of an earlier release cannot be logged on the "
-                f"chain, because other openings have the same numbers. Give {conflicts[0].parent} to your privacy "
+                f"{counted(len(conflicts), 'opening')} from before an upgrade or after a restore cannot be logged on "
+                f"the chain, because other openings have the same numbers. Give {conflicts[0].parent} to your privacy "
                 "officer, and then delete it"
             )
         return count
+
+    async def _follow_chain(self, ledger: LedgerClient) -> bool:
+        """Skip the openings that only the chain has after a restore, and return whether there were any."""
+        if (value := (await ledger.state(state_keys.offline_head(self._organisation)))[1]) is None:
+            return False
+        set_aside = partial(keep_conflicts, self._folder)
+        return await trio.to_thread.run_sync(self._shared.continue_from, decode_offline_head(value), set_aside)
 
     async def anchor_own(self, ledger: LedgerClient, done: Callable[[OfflineOpening], None] = lambda _: None) -> int:
         """Like `anchor`, for this machine's own sequence only. It does not need the database."""

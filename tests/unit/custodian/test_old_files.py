@@ -142,7 +142,7 @@ async def test_openings_that_contradict_the_journal_are_kept_and_reported(each_d
         await shelf.keep(ledger, capsule(chain))
         own = shelf.open(PID, READER, "with the number 1 too", chain.now_ms).entry
         unpack(tmp_path)
-        with pytest.raises(StoreError, match="3 openings from the files of an earlier release cannot be logged"):
+        with pytest.raises(StoreError, match="3 openings from before an upgrade or after a restore cannot be logged"):
             await shelf.anchor(ledger)
     assert shelf.openings() == [own] and shelf.unanchored() == []
     assert len([*(tmp_path / "emergency" / "conflicting-openings").iterdir()]) == 3

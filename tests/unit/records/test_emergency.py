@@ -1,7 +1,7 @@
 """F-17: a house's shelf of emergency capsules: an entry is durable before anything is shown, and is anchored."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -118,6 +118,33 @@ async def test_a_crash_between_chain_and_note_anchors_nothing_twice(
         assert await shelf_in(chain, tmp_path).anchor(ledger) == 1
     assert len(chain.log()) == 1
     assert shelf.unanchored() == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("too_early", [0, 1, 3])
+async def test_a_restored_journal_continues_from_the_chain(chain, shelf, tmp_path, too_early) -> None:
+    """The backup has an opening that was anchored later, and lacks two. `too_early` more are made before anchoring."""
+    await kept(chain, shelf)
+    tables, first = tables_in(tmp_path), shelf.open(PID, READER, "in the backup", chain.now_ms).entry
+    async with house(chain) as ledger:
+        for _ in range(2):
+            shelf.open(PID, READER, "lost", chain.now_ms)
+        await shelf.anchor(ledger)
+        tables.delete(ENTRIES, [encode((b"", 2)), encode((b"", 3))])
+        tables.put(SEQUENCES, {b"": encode(Progress(count=1))})
+        for _ in range(too_early):
+            shelf.open(PID, READER, "too early", chain.now_ms)
+        with pytest.raises(StoreError, match=f"^{too_early} opening.*privacy officer") if too_early else nullcontext():
+            await shelf.anchor(ledger)
+        aside = list(tmp_path.glob("emergency/conflicting-openings/*"))
+        assert [b"too early" in one.read_bytes() for one in aside] == [True] * too_early
+        for one in aside:
+            one.unlink()
+        assert shelf.unanchored() == []
+        later = shelf.open(PID, READER, "afterwards", chain.now_ms).entry
+        assert await shelf.anchor(ledger) == 1
+    assert (later.number, chain.log()[-1].access_id) == (4, later.access_id)
+    assert shelf.openings() == [first, later]
 
 
 async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencyStore, tmp_path: Path) -> None:
