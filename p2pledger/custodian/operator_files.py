@@ -171,6 +171,7 @@ class OperatorFiles:
                 continue  # It is being written.
             # A file that was moved into place keeps its old time, and must still overrule the ones that it replaces.
             edited_ms = self._store.now_ms() if seen.get(name) == before else own.edited_ms
+            edited_ms = max(edited_ms, before.edited_ms + 1)  # Another machine's clock may be ahead of ours.
             published[name] = Version(own.digest, edited_ms, _origin(path))
             rows.delete(_CONTENTS, [self._row(name, before)])
             rows.put(_CONTENTS, {} if data is None else {self._row(name, own): data})

@@ -2,12 +2,13 @@
 
 import os
 import random
+import time
 
 import pytest
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import StaffListReader
+from p2pledger.custodian.service.staff_file import StaffListReader, staff_files
 from p2pledger.gateway.labels.shared_tables import SharedTables
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.store.errors import StoreUnreachable
@@ -76,6 +77,17 @@ def test_an_older_file_that_is_put_in_place_of_the_current_one_counts(machines):
         one.staff()
     a.list_staff("restored", age_s=3600)
     assert a.staff() == b.staff() == a.staff() == ["restored"]
+
+
+def test_a_machine_whose_clock_is_ahead_does_not_undo_a_later_edit(machines):
+    a, b = machines
+    a.list_staff("leaver")
+    a.staff()
+    staff_files(b.folder / "staff.csv", b.tables).write_back()
+    assert b.staff() == ["leaver"]
+    b.list_staff("anna", age_s=600)
+    b.tables._now_s = lambda: time.time() - 600
+    assert b.staff() == a.staff() == b.staff() == ["anna"]
 
 
 def test_a_table_is_deleted_only_where_it_came_from(machines):
