@@ -81,12 +81,9 @@ def forget(tables: Tables, machine: bytes) -> None:
         rows.delete(_BACKUP_KEYS, [machine])
 
 
-def forget_others(tables: Tables) -> None:
-    """Forget which machines have used a database that is now a file on this one."""
-    with tables.transaction() as rows:
-        own = machine_id(tables) if rows.has_any(_BACKUP_KEYS) else None
-        rows.delete(_RECORDS, [b""])
-        rows.delete(_BACKUP_KEYS, [machine for machine, _ in rows.all(_BACKUP_KEYS) if machine != own])
+def forget_place(tables: Tables) -> None:
+    """Forget which machine has the records, because the database is now a file. Others may still have backups."""
+    tables.delete(_RECORDS, [b""])
 
 
 # Records
@@ -137,7 +134,7 @@ def add_backup_keeper(tables: Tables) -> None:
 
 def confirm_backups(tables: Tables, erase_id: bytes) -> None:
     """Note that an erasure has reached this machine's backups. Raises Unavailable until it has reached all others'."""
-    if not tables.is_shared:
+    if not tables.is_shared and not tables.count(_BACKUP_KEYS):
         return
     with tables.transaction() as rows:
         done = {
@@ -147,8 +144,8 @@ def confirm_backups(tables: Tables, erase_id: bytes) -> None:
         rows.put(_ERASED, {erase_id: encode(tuple(sorted(done)))})
         left = [f"{name.decode()} (id {one.hex()})" for one, name in sorted(rows.all(_BACKUP_KEYS)) if one not in done]
     if left:
+        there = f"Run 'p2pledger erase run {erase_id.hex()}' there" if tables.is_shared else "Destroy their keys"
         raise Unavailable(
-            f"the records are deleted from the vault, but backups were also made on {' and '.join(left)}. Run "
-            f"'p2pledger erase run {erase_id.hex()}' there. If that machine and all copies of its backups' keys are "
-            f"destroyed, run '{_FORGET} ID' instead, and then this command again"
+            f"the records are deleted from the vault, but backups were also made on {' and '.join(left)}. {there}. If "
+            f"all copies of that machine's backup keys are destroyed, run '{_FORGET} ID', and then this command again"
         )

@@ -22,8 +22,8 @@ def import_old_files(home: Home, tables: Tables) -> None:
     audit_result.import_file(layout.vault_audit, tables)
     WithheldRows(tables, WithheldFile(layout.withheld)).import_file()
     if not tables.is_shared:
-        machines.forget_others(tables)
+        machines.forget_place(tables)
         with tables.transaction() as rows:
             change_log.discard(rows)
-    if any(len(path.name) == 32 for path in layout.vault_backups.glob("*")):
+    elif any(len(path.name) == 32 for path in layout.vault_backups.glob("*")):
         machines.add_backup_keeper(tables)

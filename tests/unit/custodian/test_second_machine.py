@@ -1,6 +1,7 @@
 """Two vault services in separate folders share a PostgreSQL server and a bucket, and go on while the server is down."""
 
 import json
+import re
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -13,6 +14,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.daemon import VaultProcess, own_vault
 from p2pledger.custodian.erasure import ErasureFiles
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.old_files import import_old_files
 from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.custodian.service import enrolment, spool
 from p2pledger.custodian.service.database import custodian_of
@@ -196,6 +198,24 @@ def test_an_erasure_waits_for_every_machine_that_has_made_a_backup(hospital):
     at_first.confirm_backups(bytes(16))
     at_second.confirm_backups(bytes(16))
     assert key.read_bytes()[20:50] not in hospital.raw_rows()
+
+
+def test_an_erasure_still_waits_for_another_machines_backups_after_a_move_back(hospital):
+    hospital.add_machine()
+    first, second = hospital.folders
+    for folder in hospital.folders:
+        run("vault", "backup", "create", "--to", hospital.town.folder / f"sets-{folder.name}", "--home", folder)
+    other = machines.machine_id(tables_of(Home.load(second, {})))
+    run("store", "move", "--back", "--home", first)
+    config = first / "config.toml"
+    config.write_text(re.sub(r"\[store\]\n[^\[]*", "", config.read_text()))
+    home = Home.load(first, {})
+    import_old_files(home, tables_of(home))  # As a service does when it starts.
+    erasures = ErasureFiles(home.layout.erasures, tables_of(home))
+    with pytest.raises(Unavailable, match=rf"made on \S*{second} \(id {other.hex()}\)\. Destroy"):
+        erasures.confirm_backups(bytes(16))
+    run("vault", "machines", "--forget", other.hex(), "--home", first)
+    erasures.confirm_backups(bytes(16))
 
 
 def test_either_service_answers_takes_over_and_follows_a_rotated_key(hospital):
