@@ -68,13 +68,15 @@ class SearchLog:
             _log.error("store_failed", error=str(error))
 
     async def store_spooled_always(self) -> None:
-        """Run `store_spooled` periodically, until cancelled."""
-        while self.employer.tables.is_shared:
+        """Run `store_spooled` periodically, until cancelled. An embedded store may have had a server before."""
+        while True:
             try:
                 with suppress(StoreUnavailable):  # The keeper of the local copy logs outages.
                     await trio.to_thread.run_sync(self.store_spooled)
             except StoreError as error:
                 _log.error("store_failed", error=str(error))
+            if not self.employer.tables.is_shared:
+                return
             await trio.sleep(_SPOOL_EVERY_S)
 
     def store_spooled(self) -> None:

@@ -14,7 +14,7 @@ from p2pledger.health.access.emergency import OfflineOpening, sign_opening
 from p2pledger.health.key_release import policy
 from p2pledger.network.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.portal.staff import sessions
-from p2pledger.portal.staff.search_log import SearchLog
+from p2pledger.portal.staff.search_log import SearchLog, StaffSearch
 from p2pledger.primitives.codec import encode
 from p2pledger.records.emergency import seal_summary
 from tests.postgres import PostgresServer
@@ -88,6 +88,18 @@ async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number
 
         assert await open_note(consoles, consoles.routes, browser, device, pid, overtake) == NOTE
         assert [one.number for one in other.openings()] == [1, 2]
+
+
+@pytest.mark.slow
+async def test_a_spooled_search_is_recorded_after_a_return_to_sqlite(tmp_path):
+    async with consoles_in(tmp_path) as consoles:
+        searches, search = (
+            SearchLog(consoles.routes.sessions.employer),
+            StaffSearch(1, "dr-weber", "W", "4711", True, ()),
+        )
+        searches.employer.tables.local.queue("emergency searches").append([encode(search)])
+        await searches.store_spooled_always()
+        assert [one["text"] for one in (await searches.page("dr-weber", "", 0))["rows"]] == ["4711"]
 
 
 @pytest.mark.system
