@@ -10,6 +10,7 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.relabelling import may_need_labels, relabelled, withhold
 from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.patient_export import own_batches
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import DirectoryStore
@@ -133,7 +134,8 @@ def test_a_chart_is_judged_anew_with_one_look_at_each_manifest(tmp_path: Path) -
             return super().get(name)
 
     store = Watched(tmp_path / "vault")
-    Vault(store, CUSTODIAN.box).put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
-    list(relabelled(Vault(store, CUSTODIAN.box), PATIENT.pid, LabellingPolicy()))
+    vault = Vault(store, CUSTODIAN.box, index=IndexSettings())  # As in a home, it indexes a batch as it stores it.
+    vault.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
+    list(relabelled(vault, PATIENT.pid, LabellingPolicy()))
     own_batches(store, PATIENT.pid, [CUSTODIAN.box])
-    assert looks.count(made.operation.batch_id) == 3, "one for the index, and one for each of the two readers"
+    assert looks.count(made.operation.batch_id) == 2
