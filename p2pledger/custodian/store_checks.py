@@ -19,11 +19,23 @@ async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) ->
     stores = service_stores(home)
     report = await trio.to_thread.run_sync(examine, stores)
     health = checkup_of(home.card.name, report)
+    if home.config.vault.store:
+        await trio.to_thread.run_sync(_check_old_folders, health, home)
     if report.server is not None:
         health.summary["database"] = f"{report.database}, PostgreSQL {report.server.version}"
         if home.organisation_keys is not None:
             await trio.to_thread.run_sync(_check_this_machine, health, home)
     return health
+
+
+def _check_old_folders(health: Checkup, home: Home) -> None:
+    """Check that no records were left behind when the vault moved to a bucket."""
+    for folder in (home.layout.vault, home.layout.vault_copies):
+        if any(path.is_file() for path in folder.glob("**/objects/**/*")):
+            health.fail(
+                f"its vault is in {home.config.vault.store}, but {folder} still has records, which no erasure reaches",
+                "check that the bucket has a copy of everything in that folder, and delete the folder",
+            )
 
 
 def _check_this_machine(health: Checkup, home: Home) -> None:

@@ -137,6 +137,19 @@ def test_the_data_of_0_3_0_goes_to_a_server_through_a_backup_and_back(recorded, 
     assert gateway_contents(gateway) == gateway_contents(new / "gateways" / "gateway") == waiting
 
 
+def test_doctor_fails_while_records_are_left_beside_a_bucket(recorded):
+    member("restore", recorded / "0.3.0", "--home", recorded / "home")
+
+    def findings():
+        return [one.reason for one in trio.run(check_store, home_at(recorded / "home"), None, 0).findings]
+
+    assert findings() == []
+    os.environ["P2PLEDGER_VAULT__STORE"] = "s3://records/city"
+    assert ["which no erasure reaches" in one for one in findings()] == [True]
+    shutil.rmtree(recorded / "home" / "vault")
+    assert findings() == []
+
+
 @pytest.mark.system
 def test_a_second_machine_is_no_restore_and_doctor_notices_what_only_it_has(recorded, postgres):
     member("restore", recorded / "0.3.0", "--home", recorded / "home")
@@ -144,6 +157,7 @@ def test_a_second_machine_is_no_restore_and_doctor_notices_what_only_it_has(reco
     run("store", "move", "--home", recorded / "home")
     with tables_of(home_at(recorded / "home")).transaction() as rows:
         rows.remove_backup_mark()
+    shutil.rmtree(recorded / "home" / "vault")
     assert not trio.run(check_store, home_at(recorded / "home"), None, 0).findings
     second = make_service_folder(home_at(recorded / "home"), recorded / "second", [Address("127.0.0.1", 1)])
     assert pid_of_bea(second.layout.root) == BEA and not is_uncompared(tables_of(second))
