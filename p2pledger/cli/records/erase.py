@@ -89,9 +89,11 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
             while step := await trio.to_thread.run_sync(next, steps, ""):  # A lost lock stops it between two steps.
                 say(f"done: {step}")
 
-    trio.run(delete)
-    if context.backups.sets() != backups:
-        say("the vault in all tapes and off-site copies of your backups is unreadable now: copy the backup again")
+    try:
+        trio.run(delete)
+    finally:  # It may stop after this machine's backups, and a repetition would find them unchanged.
+        if {one.set_id for one in backups} - {one.set_id for one in context.backups.sets()}:
+            say("the vault in all tapes and off-site copies of your backups is unreadable now: copy the backup again")
     order = context.papers.order(erase_id)
     if order is not None:
         _erase_copies(connection, context, order)

@@ -6,6 +6,8 @@ from importlib.resources import files
 import lmdb
 import pytest
 
+from p2pledger.custodian.restore_losses import tables_of
+from p2pledger.node.home.home import Home
 from p2pledger.storage.home_lock import exclusive_lock
 from tests.unit.cli.town import NAMES, Town, run, said
 
@@ -189,3 +191,16 @@ def test_other_copies_of_an_erased_record_are_told(town: Town) -> None:
     erasure = receipt["events"][0]["erase_id"]
     decided = run("erase", "decide", erasure, "--letter", letter, *town.as_organisation())
     assert f"remain, because nobody asked to erase them: {batches[1]}/0" in decided.stderr
+
+
+def test_a_machine_that_must_wait_for_another_says_that_its_backups_were_replaced(town: Town, batch: str) -> None:
+    run("vault", "backup", "create", "--to", town.file("waiting sets"), "--home", town.home())
+    tables, other = tables_of(Home.load(town.home(), {})), bytes(8)
+    tables.put("machines with backup keys", {other: b"second"})
+    erasure = asked(town, "waiting", f"{batch}/40")
+    run("erase", "decide", erasure, "--letter", town.file("waiting.letter"), *town.as_organisation())
+    waiting = run("erase", "run", erasure, *town.as_organisation(), expect=75)
+    assert "also made on second" in said(waiting) and "copy the backup again" in waiting.stderr
+    run("vault", "machines", "--forget", other.hex(), "--home", town.home())
+    run("erase", "run", erasure, *town.as_organisation())
+    run("erase", "certify", erasure, *town.as_organisation())
