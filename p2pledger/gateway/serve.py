@@ -4,6 +4,7 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import structlog
 import trio
@@ -49,6 +50,7 @@ async def run(
 ) -> None:
     """Serve until SIGTERM, and then finish the requests in progress. `task_status` gets the FHIR interface's URLs."""
     config, stopping = setup.config, trio.Event()
+    port = public_port(setup.folder, config)
     async with open_gateway(setup) as running, trio.open_nursery() as nursery:
         if not setup.worker:
             await nursery.start(_run_folder_jobs, setup, running)
@@ -63,14 +65,13 @@ async def run(
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
         if not setup.worker:
-            await nursery.start(serve_at, ops, _server_config(config.ops_listen, config, is_public=False))
+            await nursery.start(serve_at, ops, _server_config(config.ops_listen))
             await nursery.start(_stop_at_sigterm, stopping)
         if workers is not None:
             workers.watch(nursery, stopping)
             nursery.start_soon(workers.forwarding.serve, app.budget)
             await workers.barrier()
         async with trio.open_nursery() as open_port:
-            port = _server_config(config.listen, config, is_public=True)
             listeners = await listen(port) if workers is None else workers.listeners
             task_status.started(await open_port.start(serve_on, listeners, app, port, stopping))
             _log.info("gateway_started", listen=config.listen, mode=config.mode)
@@ -153,15 +154,34 @@ def public_app(setup: GatewaySetup, running: RunningGateway, workers: Workers | 
     )
 
 
-def _server_config(listen: str, settings: GatewayConfig, *, is_public: bool) -> ServerConfig:
+def public_port(folder: Path, settings: GatewayConfig) -> ServerConfig:
+    """Return the settings of the FHIR interface's port. Raise ConfigError if its certificate cannot be loaded."""
+    config = _server_config(settings.listen)
+    if settings.certificate:
+        config.certfile = _locate(folder, settings.certificate)
+        config.keyfile = _locate(folder, settings.certificate_key or settings.certificate)
+        try:
+            config.create_ssl_context()
+        except OSError as error:
+            raise ConfigError(
+                f"certificate = {config.certfile!r} cannot be loaded: {error.strerror}. It must be a PEM file with the "
+                "certificate, and with its key unless certificate_key names that"
+            ) from error
+    return config
+
+
+def _locate(folder: Path, name: str) -> str:
+    """Find a file in the gateway's folder, or else in the working directory, where earlier releases looked."""
+    return name if Path(name).exists() and not (folder / name).exists() else str(folder / name)
+
+
+def _server_config(listen: str) -> ServerConfig:
     """Return the HTTP server's settings. The access log is off, because URLs identify patients."""
     config = ServerConfig()
     config.bind = [listen]
     config.accesslog = config.errorlog = None
     config.include_server_header = False
     config.graceful_timeout = _STOP_S
-    if is_public and settings.certificate:
-        config.certfile, config.keyfile = settings.certificate, settings.certificate_key or settings.certificate
     return config
 
 
