@@ -89,6 +89,17 @@ class PostgresServer:
             self._process.send_signal(signal.SIGQUIT)
             self._process.wait(60)
 
+    def open_to(self, network: str, pem: Path) -> None:
+        """Accept TLS connections from a test's private network, with the certificate and key in `pem`."""
+        copy = Path(shutil.copyfile(pem, self._data / "tls.pem"))
+        copy.chmod(0o600)
+        os.chown(copy, self._data.stat().st_uid, -1)
+        with (self._data / "pg_hba.conf").open("a") as rules, (self._data / "postgresql.conf").open("a") as settings:
+            rules.write(f"hostssl all all {network} scram-sha-256\n")
+            settings.write("listen_addresses = '*'\nssl = on\nssl_cert_file = 'tls.pem'\nssl_key_file = 'tls.pem'\n")
+        self.stop()
+        self.start()
+
     def freeze(self) -> None:
         """Stop all the server's processes. Its connections stay open, and the kernel accepts new ones."""
         self._signal_all(signal.SIGSTOP)

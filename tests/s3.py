@@ -38,12 +38,13 @@ def rclone() -> str:
 
 
 @contextmanager
-def serving(folder: Path) -> Iterator[S3]:
-    """The server runs while the block does."""
+def serving(folder: Path, address: str = "127.0.0.1:0", pem: Path | None = None) -> Iterator[S3]:
+    """The server runs while the block does. With a certificate and its key in `pem`, it serves HTTPS."""
     data, log = folder / "s3", folder / "s3.log"
     (data / BUCKET).mkdir(parents=True)
     key, secret = "tests-access-key", "tests-secret-access-key"
-    command = [rclone(), "serve", "s3", str(data), "--addr", "127.0.0.1:0", "--auth-key", f"{key},{secret}"]
+    command = [rclone(), "serve", "s3", str(data), "--addr", address, "--auth-key", f"{key},{secret}"]
+    command += [] if pem is None else ["--cert", str(pem), "--key", str(pem)]
     with log.open("wb") as words:
         environ = {"PATH": os.environ["PATH"], "HOME": str(folder), "RCLONE_CONFIG": str(folder / "rclone.conf")}
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=words, stderr=words, env=environ)
@@ -58,7 +59,7 @@ def serving(folder: Path) -> Iterator[S3]:
 def _endpoint(process: "subprocess.Popen[bytes]", log: Path) -> str:
     deadline = time.monotonic() + START_S_MAX
     while time.monotonic() < deadline and process.poll() is None:
-        found = re.search(r"http://127\.0\.0\.1:\d+", log.read_text(errors="replace"))
+        found = re.search(r"https?://[\d.]+:\d+", log.read_text(errors="replace"))
         if found:
             return found[0]
         time.sleep(0.02)

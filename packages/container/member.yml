@@ -1,7 +1,7 @@
 # One member's node, vault service, FHIR gateway and portal. docs/guides/containers.md explains how to set it up.
 #
 # Beside this file, it needs the consortium's signed `genesis`, the gateway's certificate and key in `tls.pem`, and a
-# file `.env` with MEMBER=, your member's name.
+# file `.env` with MEMBER=, your member's name. database.yml adds a PostgreSQL server.
 name: p2pledger-member
 
 x-service: &service
@@ -42,6 +42,7 @@ services:
   vault:
     <<: *service
     command: [vault, serve]
+    init: true  # It reads the node's state, and LMDB locks out a second reader with the node's process id, which is 1.
     environment: *settings
     volumes: ["home:/var/lib/p2pledger"]
     healthcheck:
@@ -49,7 +50,13 @@ services:
 
   gateway:
     <<: *service
-    command: [gateway, start, /var/lib/p2pledger-gateway, "--set=listen=0.0.0.0:8443", --set=certificate=/run/secrets/tls]
+    command:
+      - gateway
+      - start
+      - /var/lib/p2pledger-gateway
+      - --set=listen=0.0.0.0:8443
+      - --set=certificate=/run/secrets/tls
+      - --set=exports.store=exports  # The default, which must be named if there is a database.
     volumes: ["gateway:/var/lib/p2pledger-gateway"]
     secrets: [tls]
     healthcheck:
@@ -69,6 +76,7 @@ services:
     <<: *service
     profiles: [staff]
     command: portal staff serve --listen=0.0.0.0:7419 --proxied ${STAFF_OPTIONS:-}
+    init: true  # as for the vault service
     environment: *settings
     volumes: ["home:/var/lib/p2pledger"]
     healthcheck:

@@ -17,14 +17,30 @@ envSecret: ""
 # Kubernetes cannot change this field. Set OrderedReady if you installed chart 0.1.0 and upgrade with `helm template`.
 podManagementPolicy: ""
 
+# With a PostgreSQL database, the services leave the node's pod, and each runs `replicas` times. They then also need a
+# bucket in settings.vault.store, and vault.folderSecret and gateway.folderSecret.
+database:
+  custodian:
+    url: ""               # such as postgresql://p2pledger_custodian@db1,db2/p2pledger?sslmode=verify-full; no password
+    secret: ""            # a Secret with the key `password`
+  gateway:                # the same for the gateways' own role
+    url: ""
+    secret: ""
+  caSecret: ""            # a Secret with the key `ca.crt`, the authority that has issued the server's certificate
+replicas: 2
+replicaStorage: 10Gi      # for each replica's spool and copy of the database. Like `storage`, it cannot be changed later
+
 vault:
   enabled: false
+  folderSecret: ""        # with a database: a Secret whose key folder.tgz is the folder from 'vault add-machine'
   resources: {}
 
 gateway:
   enabled: false          # needs the vault service, and the folder that 'p2pledger gateway init' creates
+  folderSecret: ""        # with a database: a Secret whose key folder.tgz has that folder's settings and keys
   tlsSecret: ""           # required: a Secret of type kubernetes.io/tls, for the FHIR interface
   secret: ""              # a Secret with credentials for the upstream server; its keys are files in /run/secrets/gateway
+  envSecret: ""           # a Secret with environment variables, such as the AWS_* credentials for settings.exports.store
   settings: {}            # these override gateway.toml, for example overlay.authorization: /run/secrets/gateway/header
   resources: {}
   ingress:
@@ -35,7 +51,7 @@ gateway:
 
 portal:
   enabled: false
-  nodes: []               # required: every member's client port, for example "127.0.0.1:7421=City Hospital" for your own
+  nodes: []               # required: every member's client port, for example "RELEASE:7421=City Hospital" for your own
   extraArgs: []           # further options of 'p2pledger portal serve', such as "--vault=127.0.0.1:7423=City Hospital"
   secret: ""              # a Secret whose keys are files in /run/secrets/portal, such as the file for --outgoing
   resources: {}

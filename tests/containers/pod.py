@@ -7,18 +7,26 @@ of the image, as root, and on a writable root file system.
 import os
 import shlex
 import signal
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+
+import pytest
 
 from p2pledger.node.genesis.ceremony import create_consortium
-from tests.remote.lab import ROOT, until
+from tests.namespaces import entered, sh
+from tests.remote.lab import until
 
 MEMBER = "City Hospital"
+ROOT = Path(__file__).parents[2]
 IMAGE_PYTHON = "/opt/p2pledger/bin/python"
+POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/bin"))
+"""Debian's programs stand in for those of PostgreSQL's image."""
 
 
 @dataclass(frozen=True)
@@ -28,69 +36,77 @@ class Container:
     mounts: dict[str, Path]
     """The source of each path in the container."""
     probe: Sequence[str]
+    entrypoint: Sequence[str] = ("p2pledger",)
 
 
 class Pod:
     def __init__(self, network: int, containers: dict[str, Container]) -> None:
+        self.network, self.containers = network, containers
         self._enter = ["nsenter", f"--net=/proc/{network}/ns/net"]
-        self.containers = containers
         self._pids: dict[str, int] = {}
 
-    def start(self, name: str, args: Sequence[str]) -> subprocess.Popen[str]:
-        """Start p2pledger with a container's environment and mounts."""
+    def start(self, name: str, command: Sequence[str] = (), **options: object) -> subprocess.Popen[bytes]:
+        """Start a container, or another command with its environment and mounts."""
         container = self.containers[name]
         lines = ["mount -t tmpfs none /var/lib", "mount -t tmpfs none /run"]
         for target, source in container.mounts.items():
-            create = f"mkdir -p {target}" if source.is_dir() else f"install -D /dev/null {target}"
+            create = f"mkdir -p {target}" if source.is_dir() else f"[ -e {target} ] || install -D /dev/null {target}"
             lines += [create, shlex.join(["mount", "--bind", str(source), target])]
-        script = " && ".join([*lines, 'exec "$@"'])
-        command = [
-            *self._enter,
-            "unshare",
-            "--mount",
-            "--pid",
-            "--kill-child",
-            "--mount-proc",
-            "sh",
-            "-c",
-            script,
-            "sh",
-        ]
-        command += [sys.executable, "-m", "p2pledger", *args]
-        return subprocess.Popen(command, cwd=ROOT, env=self._environment(name), text=True)
+        script = "\n".join([*lines, "cd /", 'exec "$@"'])
+        isolated = [*self._enter, "unshare", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", script]
+        command = command or [*container.entrypoint, *container.args]
+        return subprocess.Popen([*isolated, "sh", *command], env=self._environment(name), **options)
 
-    def execute(self, *args: str) -> str:
-        """Run a command in the running node's container, as `kubectl exec` does, and return its output."""
-        enter = ["nsenter", f"--target={self._pids['node']}", "--net", "--pid", "--mount", "--wd"]
-        command = [*enter, sys.executable, "-m", "p2pledger", *args]
-        done = subprocess.run(command, env=self._environment("node"), capture_output=True, text=True, check=False)
+    def run(self, name: str, command: Sequence[str] = ()) -> bytes:
+        """Do the same, and return the output once the command has succeeded."""
+        with self.start(name, command, stdout=subprocess.PIPE) as process:
+            output = process.stdout.read()
+        assert process.returncode == 0, output
+        return output
+
+    def execute(self, *args: str, container: str = "node") -> str:
+        """Run p2pledger in a running container, as `kubectl exec` does, and return its output."""
+        command = ["nsenter", f"--target={self._pids[container]}", "--net", "--pid", "--mount", "p2pledger", *args]
+        done = subprocess.run(command, env=self._environment(container), capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
     def _environment(self, name: str) -> dict[str, str]:
-        return {"PATH": os.environ["PATH"], "P2PLEDGER_HOME": "/var/lib/p2pledger", **self.containers[name].environment}
+        path = os.pathsep.join([str(Path(sys.executable).parent), str(POSTGRES), os.environ["PATH"]])
+        return {"PATH": path, "P2PLEDGER_HOME": "/var/lib/p2pledger", **self.containers[name].environment}
 
     def passes(self, probe: Sequence[str]) -> bool:
-        assert probe[0] == IMAGE_PYTHON
-        return subprocess.call([*self._enter, sys.executable, *probe[1:]], env={}, stderr=subprocess.DEVNULL) == 0
+        command = [sys.executable, *probe[1:]] if probe[0] == IMAGE_PYTHON else [POSTGRES / probe[0], *probe[1:]]
+        return subprocess.call([*self._enter, *command], env={}, stderr=subprocess.DEVNULL) == 0
 
     def get(self, url: str, authority: Path | None = None) -> str:
-        context = f"ssl.create_default_context(cafile={str(authority)!r})" if authority else "None"
-        code = f"import ssl, urllib.request as r; print(r.urlopen({url!r}, context={context}).read().decode())"
-        return subprocess.check_output([*self._enter, sys.executable, "-c", code], text=True, env={})
+        context = ssl.create_default_context(cafile=authority)
+        with (
+            entered(self.network, "net"),
+            build_opener(ProxyHandler({}), HTTPSHandler(context=context)).open(url) as page,
+        ):
+            return page.read().decode()
+
+    def wait_until_ready(self, port: int) -> None:
+        def is_ready() -> bool:
+            with suppress(OSError):
+                return bool(self.get(f"http://127.0.0.1:{port}/readyz"))
+            return False
+
+        until(is_ready, f"/readyz on port {port}")
 
     @contextmanager
-    def running(self) -> Iterator[None]:
-        """Start all containers at once, and wait for their probes. Afterwards, each must stop cleanly on SIGTERM."""
+    def running(self, *names: str) -> Iterator[None]:
+        """Start these containers or all at once, and wait for their probes. In the end, each must obey SIGTERM."""
         with ExitStack() as stack:
             processes = {}
-            for name, container in self.containers.items():
-                processes[name] = stack.enter_context(self.start(name, container.args))
+            for name in names or self.containers:
+                processes[name] = stack.enter_context(self.start(name))
                 stack.callback(processes[name].kill)
             for name, process in processes.items():
-                probe = self.containers[name].probe
-                until(lambda process=process, probe=probe: process.poll() is not None or self.passes(probe), name)
-                assert process.poll() is None, name
+                while not self.passes(self.containers[name].probe):
+                    with pytest.raises(subprocess.TimeoutExpired):  # It must not have ended.
+                        process.wait(2)
                 self._pids[name] = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
             yield
             for name, process in reversed(processes.items()):
@@ -104,6 +120,19 @@ def pod_of(containers: dict[str, Container]) -> Iterator[Pod]:
     with subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as network:
         assert network.stdout.readline() == b"up\n"
         yield Pod(network.pid, containers)
+
+
+def connect(*pods: Pod) -> None:
+    """Join pods with a bridge. They get the addresses 10.0.0.1, 10.0.0.2 and so on."""
+    with entered(pods[0].network, "net"):
+        sh("ip", "link", "add", "eth0", "type", "bridge")
+        for pod in pods[1:]:
+            sh("ip", "link", "add", f"to{pod.network}", "type", "veth", "peer", "name", "eth0", "netns", pod.network)
+            sh("ip", "link", "set", f"to{pod.network}", "master", "eth0", "up")
+    for number, pod in enumerate(pods, start=1):
+        with entered(pod.network, "net"):
+            sh("ip", "address", "add", f"10.0.0.{number}/24", "dev", "eth0")
+            sh("ip", "link", "set", "eth0", "up")
 
 
 def create_home(home: Path) -> None:
@@ -122,13 +151,13 @@ def create_certificate(certificate: Path, key: Path) -> None:
 def init_gateway(pod: Pod, folder: str) -> None:
     """Nothing listens at these addresses in the pod's network; a gateway must start without its upstream services."""
     urls = ["--base=https://fhir.example.org/r4", "--upstream=http://127.0.0.1:8080", "--issuer=http://127.0.0.1:8081"]
-    assert pod.start("node", ["gateway", "init", folder, "--authorise", *urls]).wait() == 0
+    pod.run("node", ["p2pledger", "gateway", "init", folder, "--authorise", *urls])
 
 
 def check_services(pod: Pod, certificate: Path) -> None:
     """The gateway and the portal serve, and `doctor` finds the vault service in its other container."""
     assert "CapabilityStatement" in pod.get("https://127.0.0.1:8443/r4/metadata", certificate)
     assert "<html" in pod.get("http://127.0.0.1:7428/")
-    ready = [IMAGE_PYTHON, "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:7422/readyz')"]
-    until(lambda: pod.passes(ready), "the node to be ready")
+    for port in (7422, 7424):
+        pod.wait_until_ready(port)
     assert "moves" in pod.execute("doctor")

@@ -4,14 +4,13 @@ import json
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from bench.remote.kubernetes import render
+from tests.containers.chart import CHART, DATABASE, EVERYTHING, OPTIONAL, containers_of, environment_of, manifests
 from tests.containers.pod import (
     IMAGE_PYTHON,
-    ROOT,
     Container,
     check_services,
     create_certificate,
@@ -21,31 +20,14 @@ from tests.containers.pod import (
 )
 
 pytestmark = [pytest.mark.extended("containers"), pytest.mark.timeout(1_200)]
-CHART = ROOT / "packages" / "helm"
-EVERYTHING = f"--values={Path(__file__).with_name('values.yaml')}"
-OPTIONAL = f"--values={Path(__file__).with_name('optional-values.yaml')}"
 RELEASED_VALUES = Path(__file__).with_name("released-values.yaml")
-
-
-def manifests(*options: str, chart: Path = CHART) -> dict[str, Any]:
-    """Render the chart, and return its objects by kind/name."""
-    import yaml
-
-    text = subprocess.check_output(["helm", "template", "city", chart, *options], text=True)
-    return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(text) if one}
-
-
-def containers_of(objects: dict[str, Any]) -> dict[str, Any]:
-    return {one["name"]: one for one in objects["StatefulSet/city"]["spec"]["template"]["spec"]["containers"]}
-
-
-def environment_of(container: dict[str, Any]) -> dict[str, str]:
-    return {one["name"]: one["value"] for one in container.get("env", ())}
 
 
 @pytest.mark.parametrize("version", ["1.27", ""])
 @pytest.mark.parametrize(
-    "options", [[], [EVERYTHING, OPTIONAL], [EVERYTHING, OPTIONAL, "--set=founded=false"]], ids=len
+    "options",
+    [[], [EVERYTHING, OPTIONAL], [EVERYTHING, OPTIONAL, "--set=founded=false"], [EVERYTHING, OPTIONAL, DATABASE]],
+    ids=["defaults", "everything", "idle", "replicas"],
 )
 def test_the_manifests_fit_the_strict_schemas(options: list[str], version: str) -> None:
     subprocess.run(["helm", "lint", "--strict", CHART, *options], check=True)
@@ -115,7 +97,7 @@ def test_values_that_cannot_work_are_refused_by_name(wrong: str) -> None:
     assert done.returncode and f"set {wrong.partition('=')[0]}" in done.stderr
 
 
-def test_the_pod_runs_a_whole_member(tmp_path: Path) -> None:
+def test_the_pod_runs_a_whole_member(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     for volume in ("home", "gateway-tls", "gateway-secret"):
         (tmp_path / volume).mkdir()
     create_home(tmp_path / "home" / "home")
@@ -128,7 +110,9 @@ def test_the_pod_runs_a_whole_member(tmp_path: Path) -> None:
         mounts = {mount["mountPath"]: tmp_path / mount["name"] / mount.get("subPath", "") for mount in volumes}
         assert (tmp_path / "home" in mounts.values()) == (name in ("node", "vault"))
         probe = one["livenessProbe"]["exec"]["command"]
-        containers[name] = Container(one.get("args", ["start"]), environment_of(one), mounts, probe)
+        containers[name] = Container(
+            one.get("args", ["start"]), environment_of(one), mounts, probe, one.get("command", ["p2pledger"])
+        )
     assert list(containers) == ["node", "vault", "gateway", "portal"]
 
     with pod_of(containers) as pod:
@@ -137,6 +121,7 @@ def test_the_pod_runs_a_whole_member(tmp_path: Path) -> None:
             check_services(pod, tmp_path / "gateway-tls" / "tls.crt")
             for port in (7422, 7424, 7425):  # A port that listened on 127.0.0.1 alone would refuse this address.
                 assert "p2pledger_" in pod.get(f"http://127.0.0.2:{port}/metrics")
+    assert "patients_not_compared" not in capfd.readouterr().err, "the vault service must read the node's state"
 
 
 def test_staff_consoles_notices_and_adt_run_beside_the_node(tmp_path: Path) -> None:
@@ -157,6 +142,7 @@ def test_staff_consoles_notices_and_adt_run_beside_the_node(tmp_path: Path) -> N
             environment_of(found[name]),
             {"/var/lib/p2pledger": tmp_path},
             found[name].get("livenessProbe", connect)["exec"]["command"],
+            found[name].get("command", ["p2pledger"]),
         )
         for name in ("node", "staff", "notices", "adt")
     }

@@ -1,42 +1,38 @@
 {{- /* `helm upgrade --reuse-values` brings none of the newer defaults, so every template must do without them. */ -}}
 
 {{- define "p2pledger.labels" -}}
-{app.kubernetes.io/name: p2pledger, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+{{ include "p2pledger.labelsOf" (list . "node") }}
 {{- end }}
 
-{{- /* The ports of the running services, by who uses them. Containers, Services and the NetworkPolicy share this. */ -}}
+{{- /* Takes a list of the root and a key of "p2pledger.ports". The node's labels must not match the other pods. */ -}}
+{{- define "p2pledger.labelsOf" -}}
+{app.kubernetes.io/name: p2pledger{{ if ne (last .) "node" }}-{{ last . }}{{ end }}, app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}}
+{{- end }}
+
+{{- /* The ports of the running services, by kind of pod and by who uses them. Services and NetworkPolicies share this. */ -}}
 {{- define "p2pledger.ports" -}}
-members:
-  nodes: 7420
-  clients: 7421
-  {{- if (.Values.vault).enabled }}
-  vault: 7423
-  {{- end }}
-  {{- with ((.Values.settings).observers).listen }}
-  observers: {{ splitList ":" . | last }}
-  {{- end }}
-{{- if (.Values.gateway).enabled }}
-gateway: {https: 8443}
+{{- $hasDatabase := not (empty (include "p2pledger.hasDatabase" .)) }}
+{{- $services := ternary "services" "node" $hasDatabase }}
+{{- $gateway := ternary "gateway" "node" $hasDatabase }}
+{{- $hasMetrics := (.Values.metrics).enabled }}
+{{- $observers := ((.Values.settings).observers).listen | default "" }}
+{{- $found := dict }}
+{{- range list
+  (list true "node" "members" "nodes" 7420)
+  (list true "node" "members" "clients" 7421)
+  (list $observers "node" "members" "observers" (splitList ":" $observers | last | int))
+  (list (.Values.vault).enabled $services (ternary "vault" "members" $hasDatabase) "vault" 7423)
+  (list (.Values.gateway).enabled $gateway "gateway" "https" 8443)
+  (list (.Values.portal).enabled $services "portal" "http" 7428)
+  (list (.Values.staff).enabled $services "staff" "http" 7419)
+  (list (.Values.adt).enabled $services "adt" "mllp" 2575)
+  (list $hasMetrics "node" "metrics" "node-ops" 7422)
+  (list (and $hasMetrics (.Values.vault).enabled) $services "metrics" "vault-ops" 7424)
+  (list (and $hasMetrics (.Values.gateway).enabled) $gateway "metrics" "gateway-ops" 7425)
+}}
+{{- if first . }}{{ $_ := merge $found (dict (index . 1) (dict (index . 2) (dict (index . 3) (index . 4)))) }}{{ end }}
 {{- end }}
-{{- if (.Values.portal).enabled }}
-portal: {http: 7428}
-{{- end }}
-{{- if (.Values.staff).enabled }}
-staff: {http: 7419}
-{{- end }}
-{{- if (.Values.adt).enabled }}
-adt: {mllp: 2575}
-{{- end }}
-{{- if (.Values.metrics).enabled }}
-metrics:
-  node-ops: 7422
-  {{- if (.Values.vault).enabled }}
-  vault-ops: 7424
-  {{- end }}
-  {{- if (.Values.gateway).enabled }}
-  gateway-ops: 7425
-  {{- end }}
-{{- end }}
+{{- toYaml $found }}
 {{- end }}
 
 {{- /* The environment of the services that use the home. Commands that you run in their containers get it too. */ -}}
@@ -65,6 +61,15 @@ env:
   {{- end }}
 {{- end }}
 
+{{- /* The same for all but the node. With a database they run on a service folder, which `vault.own_node` marks. */ -}}
+{{- define "p2pledger.serviceEnvironment" -}}
+{{ include "p2pledger.environment" . }}
+  {{- if include "p2pledger.hasDatabase" . }}
+  - {name: P2PLEDGER_VAULT__OWN_NODE, value: "{{ .Release.Name }}:7421"}
+  {{- include "p2pledger.databaseVariables" (list . "custodian") | indent 2 }}
+  {{- end }}
+{{- end }}
+
 {{- /* Takes a list of the names of Secrets, some of which may be empty. */ -}}
 {{- define "p2pledger.envFrom" -}}
 {{- with compact . -}}
@@ -87,12 +92,38 @@ envFrom:
 {{- end }}
 {{- end }}
 
+{{- define "p2pledger.pod" -}}
+automountServiceAccountToken: false
+terminationGracePeriodSeconds: 90
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 7420
+  runAsGroup: 7420
+  fsGroup: 7420
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
 {{- define "p2pledger.container" -}}
 image: {{ .Values.image | quote }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- /*
+For a service that reads the node's state. LMDB locks out a second reader with the node's process id, which is 1 in every
+container. Without a time limit, `timeout` only runs the program as its child and passes signals on.
+*/ -}}
+{{- define "p2pledger.asChild" -}}
+command: [timeout, --foreground, --preserve-status, "0", p2pledger]
 {{- end }}
 
 {{- /* A probe that runs inside the container, because the ops ports are on loopback unless metrics are enabled. */ -}}

@@ -10,9 +10,11 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/instance: {{ .Release.Name | quote }}, app.kubernetes.io/component: metrics}
   endpoints:
-    {{- range $name, $_ := (include "p2pledger.ports" . | fromYaml).metrics }}
+    {{- range include "p2pledger.ports" . | fromYaml }}
+    {{- range $name, $_ := .metrics }}
     - port: {{ $name }}
       # The alerting rules in configs/alerts select these job names.
       relabelings: [{targetLabel: job, replacement: {{ index $jobs $name }}}]
+    {{- end }}
     {{- end }}
 {{- end }}
