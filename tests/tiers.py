@@ -35,6 +35,7 @@ GROUPS = {
     "processes": 0,
     "remote": 0,
     "renewals": 0,
+    "two-machines": 0,
 }
 """The groups of the extended tier, each with its number of slices.
 

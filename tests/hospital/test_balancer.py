@@ -1,4 +1,4 @@
-"""Two gateways of one hospital behind HAProxy, with the settings that the manual gives."""
+"""Two gateways that share no database, behind HAProxy, with the settings that the manual gives."""
 
 import json
 import re
@@ -14,11 +14,11 @@ from bench.gateway.day import Chart, Day
 from bench.gateway.hospital import Hospital
 from bench.gateway.programs import Program
 from p2pledger.demo.gateway import free_port
+from tests.guide import Guide
 from tests.hospital.readers import running
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]
 
-MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "high-availability.md"
 MORE = """
 defaults
     mode http
@@ -31,7 +31,7 @@ defaults
 @asynccontextmanager
 async def balancer(folder: Path, port: int, hospital: Hospital) -> AsyncIterator[None]:
     """HAProxy at this port, once it has found the gateways."""
-    (text,) = re.findall(r"```haproxy\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    (text,) = Guide("high-availability.md").blocks("Run several gateways", "haproxy")
     places = {"bind .*": f"bind 127.0.0.1:{port}"}
     for name, gateway in zip(("one", "two"), hospital.gateways, strict=True):
         places[f"server {name} .*"] = f"server {name} 127.0.0.1:{gateway.port} check"
