@@ -34,6 +34,10 @@ NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json and applicat
 NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")
 TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
 NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)
+NO_SERVICE = Fault(
+    503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
+)
+"""The vault service reports all of these with one code, so only the logs say which it is."""
 NO_STORE = Fault(
     503,
     "transient",
@@ -61,7 +65,9 @@ def fault_of(error: BaseException) -> Fault:
             return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED, Code.E_STALE) else DENIED
         case StoreError() | LockBusy():
             return _LOCKED if isinstance(error, LockBusy) else NO_STORE
-        case Unavailable() | ProofError() | PeerFault():
+        case Unavailable() | PeerFault():
+            return NO_SERVICE
+        case ProofError():
             return NO_LEDGER
         case InvalidInput():
             return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
