@@ -726,6 +726,7 @@ NAMES: dict[str, str] = {
     "client.members.StillMissing": "client.members.ProposalProgress",
     "client.node_survey.Visit": "client.node_survey.NodeSurvey",
     "client.node_survey.visit_all": "client.node_survey.survey_nodes",
+    "custodian.erasure.T": "custodian.erasure_rows.T",
     "client.nonces.AllNumbers": "client.nonces.AllNonces",
     "client.nonces.Numbers": "client.nonces.NonceAllocator",
     "client.organisations.Everybody": "client.organisations.AllMembers",

@@ -12,7 +12,9 @@ from contextlib import suppress
 
 import trio
 
+from p2pledger.chain.transaction import Transaction
 from p2pledger.client.links import Node
+from p2pledger.client.nonce_proofs import NonceProofs, Verdict
 from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.primitives import limits
@@ -72,10 +74,13 @@ class AllNonces:
 class NonceAllocator:
     """The nonce allocator of one account."""
 
-    def __init__(self, asker: Asker, heard_from: Callable[[Node], Awaitable[None]], lane: Lane | AllNonces) -> None:
+    def __init__(
+        self, asker: Asker, heard_from: Callable[[Node], Awaitable[None]], timeout_s: float, lane: Lane | AllNonces
+    ) -> None:
         """`heard_from` is called for each node that gives a first report, and may send it further requests."""
         self._asker = asker
         self._heard_from = heard_from
+        self._timeout_s = timeout_s
         self._lane = lane
         self._shared_lane = lane if isinstance(lane, Lane) else Lane()
         self._shared_until = self._reported_at = -math.inf
@@ -92,6 +97,10 @@ class NonceAllocator:
         """Allocate a nonce. Queries the nodes only on the first call and after `collided`."""
         async with self._lock:
             return self._allocate(self._lane.first_from(await self._start()))
+
+    async def is_lost(self, transaction: Transaction) -> bool:
+        """Return whether a transaction provably has not executed and never will. Waits `timeout_s` for its receipt."""
+        return await NonceProofs(self._asker).fate([transaction], self._timeout_s) is Verdict.LOST
 
     async def catch_up(self) -> None:
         """Skip the nonces that other clients have passed since the last report, before a series of `take`."""

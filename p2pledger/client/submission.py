@@ -97,7 +97,7 @@ class Submitter(Asker):
         super().__init__(founding, links, account, patience, epochs)
         self.time = ChainTime(self, now_s)
         numbers = lane or AllNonces()
-        self._numbers = NonceAllocator(self, self.time.ask, numbers)
+        self._numbers = NonceAllocator(self, self.time.ask, self._patience.silence_s, numbers)
         self._proofs = NonceProofs(self)
         self._anchors: deque[Anchor] = deque(maxlen=_ANCHORS_MAX)
         """Recently verified anchors. A block's receipts share one anchor, and checking its signatures is slow."""

@@ -17,6 +17,7 @@ from p2pledger.custodian.erasure import (
     proven_erasure,
 )
 from p2pledger.custodian.ingest.commit import committed_root
+from p2pledger.custodian.service.database import open_tables
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import A, DemoStage, client_of, now_ms, refusal, when_proven
 from p2pledger.demo.search import files_with
@@ -34,7 +35,8 @@ async def erase(stage: DemoStage, manifest: Manifest) -> RecordRef:
     ref = next(manifest.ref(one.index) for one in manifest.entries if one.resource_class == "condition")
     home, custodian = stage.cluster.homes[A], stage.organisations[A].custodian
     chain, backups = stage.cluster.founding.chain, Backups(home / "vault-backups")
-    house = ErasureContext(vault, chain, custodian, backups, ErasureFiles(home / "erasures"))
+    erasures = ErasureFiles(home / "erasures", open_tables(stage.cluster.member(A).load_home(), custodian))
+    house = ErasureContext(vault, chain, custodian, backups, erasures)
     house.backups.make(vault.store, stage.folder / "tapes", now_ms())
     needles = _needles(stage, manifest, ref)
     places = [*stage.cluster.homes.values(), stage.folder / "tapes", stage.folder / "wallets"]
