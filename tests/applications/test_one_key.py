@@ -128,7 +128,7 @@ def test_calls_survive_a_kill_of_the_api_while_they_wait_for_a_quorum(site, beds
                 node.send_signal(signal.SIGCONT)
         assert set(lost) == {None}
         api.start()
-        assert sorted(one["events"][0]["fields"]["free"] for one in pool.map(book, range(20))) == list(
+        assert sorted(int(one["events"][0]["fields"]["free"]) for one in pool.map(book, range(20))) == list(
             range(980, 1_000)
         )
     assert beds.row("wards", ward)["free"] == 980
