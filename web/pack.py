@@ -16,6 +16,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from build import SOURCES, node, run
 
+# isort: split
 from p2pledger import __version__
 
 PACKAGE = SOURCES / "client"
