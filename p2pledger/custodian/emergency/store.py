@@ -299,7 +299,7 @@ class EmergencyStore:
 
     async def _follow_chain(self, ledger: LedgerClient) -> bool:
         """Skip the openings that only the chain has after a restore, and return whether there were any."""
-        if (value := (await ledger.state(state_keys.offline_head(self._organisation)))[1]) is None:
+        if (value := (await fresh_state(ledger, state_keys.offline_head(self._organisation)))[1]) is None:
             return False
         set_aside = partial(keep_conflicts, self._folder)
         return await trio.to_thread.run_sync(self._shared.continue_from, decode_offline_head(value), set_aside)
