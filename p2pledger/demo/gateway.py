@@ -7,7 +7,7 @@ import dataclasses
 import secrets
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_ms
+from p2pledger.demo.ports import reserve
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
 from p2pledger.gateway.config import LimitsSection, VaultsSection, load_config
@@ -286,15 +287,13 @@ async def _enter(cluster: Cluster, member: str, upstream: str, patients: Mapping
 
 
 async def free_port() -> int:
-    """Return an unused port, for a server whose address must be known before it starts.
+    """Reserve an unused port, for a server whose address must be known before it starts.
 
     The port lies below the ephemeral range, so that no outgoing connection takes it in the meantime.
     """
     while True:
         port = 20_000 + secrets.randbelow(12_000)
-        with suppress(OSError):
-            (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-            await listener.aclose()
+        if reserve(port):
             return port
 
 

@@ -9,14 +9,15 @@ import random
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+
+from p2pledger.demo.ports import reserve
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "tutorial.md"
@@ -47,12 +48,10 @@ def lines_of(text: str) -> list[str]:
 
 
 def free_ports() -> int:
-    """Return the first of PORTS free ports, below the ranges that the system and other tests choose from."""
+    """Reserve PORTS ports and return the first. They lie below the system's ephemeral range."""
     while True:
         first = random.SystemRandom().randrange(10_000, 20_000, PORTS)
-        with suppress(OSError), ExitStack() as sockets:
-            for port in range(first, first + PORTS):
-                sockets.enter_context(socket.create_server(("127.0.0.1", port)))
+        if all(reserve(port) for port in range(first, first + PORTS)):
             return first
 
 
