@@ -30,11 +30,11 @@ from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate, Commit, statement
 from p2pledger.engine.events import Archive, Now, Write
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
 from p2pledger.engine.proposals import Selection, build
 from p2pledger.engine.retention import LOOK_MS, Retention, RetentionEnforcer
 from p2pledger.engine.timers import Timers
-from p2pledger.gossip import PooledBatch
 from p2pledger.node.application import rules_of
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.archiver import archive_at_once

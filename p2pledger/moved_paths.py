@@ -654,6 +654,11 @@ MODULES: dict[str, tuple[str, ...]] = {
     "gateway.sent_bundles": ("gateway.writes.sent_bundles",),
     "gateway.turns": ("http.turns",),
     "gateway.upstream": ("gateway.upstream.client",),
+    "gossip": ("engine.gossip",),
+    "mempool": ("engine.mempool",),
+    "messages": ("engine.messages",),
+    "observers": ("engine.observers",),
+    "sync": ("engine.sync",),
 }
 """For each old module or package, the modules that define its names now, the likeliest first."""
 
@@ -913,8 +918,8 @@ NAMES: dict[str, str] = {
     "node.standby.signer_daemon.opened_register": "node.standby.signer_daemon.opened_signer_store",
     "node.systemd.keep_telling": "node.systemd.run_watchdog",
     "node.systemd.tell_loading": "node.systemd.extend_watchdog",
-    "observers.Guests": "observers.ServedObservers",
-    "observers.Sources": "observers.ObserverSources",
+    "engine.observers.Guests": "engine.observers.ServedObservers",
+    "engine.observers.Sources": "engine.observers.ObserverSources",
     "portal.notices.preferences.WISH_BYTES_MAX": "portal.notices.preferences.NOTICE_REQUEST_BYTES_MAX",
     "portal.notices.addresses.open_addresses": "portal.notices.old_addresses.open_addresses",
     "portal.notices.preferences.CHALLENGE_S": "portal.notices.challenges.CHALLENGE_S",
@@ -973,7 +978,7 @@ NAMES: dict[str, str] = {
     "storage.write_buffer.Leaving": "storage.write_buffer.EvictedRows",
     "storage.write_buffer.RowsAsOf": "storage.write_buffer.WriteBufferVersion",
     "storage.write_buffer.WaitingRows": "storage.write_buffer.WriteBuffer",
-    "sync.Descent": "sync.HeaderBackfill",
+    "engine.sync.Descent": "engine.sync.HeaderBackfill",
     "threshold.dkg.Seats": "threshold.dkg.KeyList",
     "threshold.long_term.JointKey": "threshold.long_term.ThresholdKey",
     "trials.design.DesignPaper": "trials.design.DesignVersion",

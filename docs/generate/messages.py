@@ -8,9 +8,9 @@ from docs.generate import source
 from docs.generate.markdown import one_line, paragraphs, table
 
 _WIRE = {
-    "Messages between nodes": "messages.PeerMessage",
+    "Messages between nodes": "engine.messages.PeerMessage",
     "Consensus messages": "consensus.messages.Message",
-    "State sync messages": "messages.TransferPart",
+    "State sync messages": "engine.messages.TransferPart",
     "Client requests": "network.api.Request",
     "Replies to clients": "network.api.Reply",
     "Vault requests": "vault.wire.Question",

@@ -11,11 +11,11 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.mempool import Mempool
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty
 from p2pledger.execution.steps import steps_of
 from p2pledger.execution.windows import UsedNumbers
-from p2pledger.mempool import Mempool
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value
 from p2pledger.primitives.errors import Code, Refused, Rejected

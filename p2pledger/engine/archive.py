@@ -14,9 +14,9 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.epoch_change import EpochChangeProof, follow
+from p2pledger.engine.messages import PastBlock, PastReply
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
 from p2pledger.engine.statesync.pruned_blocks import build_past_reply, check_past, receipt_keys
-from p2pledger.messages import PastBlock, PastReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Height

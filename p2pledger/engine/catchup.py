@@ -14,19 +14,19 @@ from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.forks import check_range_for_fork
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import STATE_WANTED, HeaderReply, HeaderRequest, RangeReply, RangeRequest, SyncBlock
 from p2pledger.engine.observer_feed import ObserverFeed
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.rate_limit import ASK_MS
 from p2pledger.engine.statesync.transfers import Transfers
+from p2pledger.engine.sync import RETRY_MS, HeaderBackfill, PrunedRange, Syncer, Unproven, check_range
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.uncertified_ranges import UncertifiedRanges
-from p2pledger.gossip import Router
-from p2pledger.messages import STATE_WANTED, HeaderReply, HeaderRequest, RangeReply, RangeRequest, SyncBlock
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, NodeId
-from p2pledger.sync import RETRY_MS, HeaderBackfill, PrunedRange, Syncer, Unproven, check_range
 
 Synced = tuple[CommittedRecord, Bodies, tuple[bytes, ...]]
 """A block received through block sync, with its batch bodies both parsed and as bytes."""

@@ -13,11 +13,11 @@ from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note, Write
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import RangeReply, RangeRequest
 from p2pledger.engine.ports import KeepCertificate, LedgerStore
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.uncertified_ranges import UncertifiedRanges
-from p2pledger.gossip import Router
-from p2pledger.messages import RangeReply, RangeRequest
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId

@@ -13,6 +13,9 @@ from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.messages import Commit, Message
 from p2pledger.engine.events import BatchVerified, EngineEffect, Transmit, VerifyBatch, Write
 from p2pledger.engine.executor import Executor, parse_bodies
+from p2pledger.engine.gossip import BatchPool, PooledBatch, Router, Transmission
+from p2pledger.engine.mempool import Mempool
+from p2pledger.engine.messages import BatchAnnounce, BatchPush, BatchRequest
 from p2pledger.engine.origin_quota import OriginQuota
 from p2pledger.engine.ports import LedgerStore, PutBody
 from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
@@ -21,9 +24,6 @@ from p2pledger.execution import keys, validator_set
 from p2pledger.execution.execute import BlockEffects
 from p2pledger.execution.steps import count_fitting, steps_of
 from p2pledger.execution.windows import UsedNumbers
-from p2pledger.gossip import BatchPool, PooledBatch, Router, Transmission
-from p2pledger.mempool import Mempool
-from p2pledger.messages import BatchAnnounce, BatchPush, BatchRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import BatchId, NodeId

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import assert_never
 
-from p2pledger import messages as wire
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus import effects as do
@@ -18,6 +17,7 @@ from p2pledger.consensus.forks import ForkError
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, HaltRecord
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine import events as on
+from p2pledger.engine import messages as wire
 from p2pledger.engine.admission import Admission
 from p2pledger.engine.catchup import Catchup
 from p2pledger.engine.certificates import DEADLINE as CERTIFICATES
@@ -28,7 +28,9 @@ from p2pledger.engine.evidence import DEADLINE as EVIDENCE
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
 from p2pledger.engine.flush_policy import FlushPolicy
+from p2pledger.engine.gossip import Router
 from p2pledger.engine.lines.keeper import LineKeeper
+from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.message_sender import MessageSender
 from p2pledger.engine.node_account import NodeAccount
 from p2pledger.engine.observer_feed import DEADLINE as OBSERVERS
@@ -55,8 +57,6 @@ from p2pledger.engine.timers import Timers
 from p2pledger.engine.view_follower import ViewFollower
 from p2pledger.engine.vote_checks import VoteChecks
 from p2pledger.execution.contract import Rulebook
-from p2pledger.gossip import Router
-from p2pledger.mempool import Mempool
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Divergence, InvalidInput, UnknownRules
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId

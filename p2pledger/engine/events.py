@@ -8,10 +8,8 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.events import Verified
 from p2pledger.consensus.messages import Message, Signed
-from p2pledger.engine.ports import LedgerWrite, StateFlush
-from p2pledger.execution.contract import Duty
-from p2pledger.gossip import Transmission
-from p2pledger.messages import (
+from p2pledger.engine.gossip import Transmission
+from p2pledger.engine.messages import (
     ClientAddress,
     ConditionAnswer,
     ConditionRequest,
@@ -20,6 +18,8 @@ from p2pledger.messages import (
     HeaderRequest,
     SharesHeld,
 )
+from p2pledger.engine.ports import LedgerWrite, StateFlush
+from p2pledger.execution.contract import Duty
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import Ed25519Signer

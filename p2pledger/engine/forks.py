@@ -13,8 +13,8 @@ from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.forks import ForkError
 from p2pledger.consensus.journal import ForkRecord
 from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.messages import RangeReply
 from p2pledger.engine.ports import LedgerStore
-from p2pledger.messages import RangeReply
 from p2pledger.primitives.ids import Height
 
 

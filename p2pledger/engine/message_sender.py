@@ -9,9 +9,9 @@ from p2pledger.consensus.messages import Signed
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, OwnSigned, Transmit
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import AWAITED, Agreement, Certified, HeaderRequest, PeerMessage, Status
 from p2pledger.engine.restart_queries import RestartQueries
-from p2pledger.gossip import Router
-from p2pledger.messages import AWAITED, Agreement, Certified, HeaderRequest, PeerMessage, Status
 from p2pledger.primitives.ids import NodeId, ValidatorId
 
 Spoken: TypeAlias = do.SendSigned | do.SendCertificate | do.SendStatus | do.SendInquiry

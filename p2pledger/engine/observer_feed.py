@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterator
 
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, ObserverLinked
+from p2pledger.engine.gossip import Router, Transmission
+from p2pledger.engine.messages import RangeReply
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Router, Transmission
-from p2pledger.messages import RangeReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId

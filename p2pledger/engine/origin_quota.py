@@ -20,8 +20,8 @@ from itertools import islice
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.transaction import Transaction
+from p2pledger.engine.gossip import BatchPool
 from p2pledger.execution.execute import NOT_INDEXED, BlockEffects
-from p2pledger.gossip import BatchPool
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, BatchId, Millis, NodeId, Nonce, TransactionId

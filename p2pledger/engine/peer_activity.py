@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from p2pledger.consensus.messages import Commit, Message, Prepare
 from p2pledger.consensus.replica import Replica
+from p2pledger.engine.messages import AWAITED, CLOCK, GONE, PROMISED, Agreement, HeaderRequest, PeerMessage, Status
 from p2pledger.engine.timers import Timers
-from p2pledger.messages import AWAITED, CLOCK, GONE, PROMISED, Agreement, HeaderRequest, PeerMessage, Status
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 

@@ -13,11 +13,11 @@ from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.epochs import end_of
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.forks import check_certificate_for_fork
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import Certified, Status
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.proposer import Tell
 from p2pledger.engine.view_follower import ViewFollower
-from p2pledger.gossip import Router
-from p2pledger.messages import Certified, Status
 from p2pledger.primitives.ids import NodeId
 
 

@@ -9,10 +9,10 @@ from p2pledger.chain.block import Header, transaction_root, unsettled_after
 from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import BatchPool, PooledBatch
 from p2pledger.execution.contract import Application
 from p2pledger.execution.steps import steps_by_state, steps_of
 from p2pledger.execution.windows import EMPTY, UsedNumbers
-from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, Millis, NodeId
 from p2pledger.state.view import StateView

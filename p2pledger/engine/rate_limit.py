@@ -10,8 +10,8 @@ others. A node that is behind can always download faster than the chain grows.
 from collections.abc import Iterator
 
 from p2pledger.engine.events import EngineEffect, Transmit
+from p2pledger.engine.messages import HeaderRequest, RangeRequest, Status, Transfer
 from p2pledger.engine.timers import Timers
-from p2pledger.messages import HeaderRequest, RangeRequest, Status, Transfer
 from p2pledger.primitives.ids import NodeId
 
 ASK_MS = 20

@@ -4,7 +4,7 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.events import RestartQueryAnswered
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
-from p2pledger.messages import Inquiry, InquiryAnswer
+from p2pledger.engine.messages import Inquiry, InquiryAnswer
 from p2pledger.moved import names_of
 from p2pledger.primitives.ids import NodeId
 

@@ -12,9 +12,9 @@ from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import Dissemination, transmit
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import SealRequest
 from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Router
-from p2pledger.messages import SealRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId, View
 

@@ -14,9 +14,9 @@ from p2pledger.consensus.messages import Message, ViewChange
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import Status
 from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Router
-from p2pledger.messages import Status
 from p2pledger.primitives.ids import Epoch, Height, NodeId, ValidatorId, View
 
 PATIENCE_TIMEOUTS = 3

@@ -8,7 +8,7 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 
 from p2pledger.engine.lines.gaps import Gaps
-from p2pledger.messages import ChunkCopies, LineNumber, StateKey
+from p2pledger.engine.messages import ChunkCopies, LineNumber, StateKey
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16, NodeId
 

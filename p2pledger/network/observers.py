@@ -3,7 +3,7 @@
 TLS authenticates the serving node, as it does for clients. The observer answers the Challenge with `[hello, pass or
 nil, address]`, where the hello is signed with its node key. The reply says whether it is served and which other nodes
 it could follow. From then on the link works like one between members, except that the observer may only send
-`messages.ObserverQuestion`. The caller decides whom to admit and whom to follow (`p2pledger/observers.py`).
+`messages.ObserverQuestion`. The caller decides whom to admit and whom to follow (`p2pledger/engine/observers.py`).
 """
 
 from collections.abc import Callable, Iterable
@@ -13,6 +13,7 @@ from typing import Annotated
 import trio
 from msgspec import Meta
 
+from p2pledger.engine.observers import ObserverPass, Reception
 from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.budget import Rates
 from p2pledger.network.frame import Tag, encode_frame
@@ -20,7 +21,6 @@ from p2pledger.network.ledger_api import Challenge, Hello
 from p2pledger.network.link import Connected, Disconnected, Link, LinkCounters, LinkEvent, LinkSettings
 from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.transport import TLS_TO_OBSERVERS, Secured, Transport
-from p2pledger.observers import ObserverPass, Reception
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import SigningKey

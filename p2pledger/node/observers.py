@@ -1,6 +1,6 @@
 """Run the node's observer links: to the observers it serves and, if it is an observer itself, to its sources.
 
-`p2pledger/observers.py` decides whom to admit and whom to follow. This module carries out those decisions.
+`p2pledger/engine/observers.py` decides whom to admit and whom to follow. This module carries out those decisions.
 """
 
 from collections.abc import Mapping
@@ -12,6 +12,7 @@ import trio
 from p2pledger.chain.address_book import AddressBook
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, LinkDown, LinkUp, ObserverLinked
+from p2pledger.engine.observers import ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.moved import names_of
 from p2pledger.network import link as link_event
 from p2pledger.network.link import LinkCounters
@@ -22,7 +23,6 @@ from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.home import Home
-from p2pledger.observers import ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Bytes16, Height, NodeId
 

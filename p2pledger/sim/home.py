@@ -8,7 +8,7 @@ from p2pledger.consensus.recovery import FirstStart, HighWaterMark
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.archive import ArchivePart, StoredOutcomes, archive_head, archived, keys_of
 from p2pledger.engine.events import Archive
-from p2pledger.messages import PastReply
+from p2pledger.engine.messages import PastReply
 from p2pledger.moved import names_of
 from p2pledger.primitives.ids import Bytes16, Epoch, Height, View
 from p2pledger.sim.checker.ledgers import CheckedNode

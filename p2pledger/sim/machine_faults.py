@@ -15,12 +15,12 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.validators import faults
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
+from p2pledger.engine.sync import Unproven, check_range
 from p2pledger.primitives.ids import Epoch, Height, ValidatorId, View
 from p2pledger.sim import members
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.violations import VOTES_AGAIN_MS, liveness_bound_ms
 from p2pledger.sim.home import Copy
-from p2pledger.sync import Unproven, check_range
 
 if TYPE_CHECKING:
     from p2pledger.sim.node import SimNode

@@ -4,8 +4,8 @@ import re
 from functools import lru_cache
 from typing import NamedTuple, get_args
 
-from p2pledger import messages as wire
 from p2pledger.consensus import messages as consensus
+from p2pledger.engine import messages as wire
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId
 

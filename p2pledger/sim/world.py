@@ -24,9 +24,9 @@ from p2pledger.engine.events import (
     Submitted,
 )
 from p2pledger.engine.lines.view import LinesMissing
+from p2pledger.engine.messages import Relay, parse_message
 from p2pledger.engine.retention import Retention
 from p2pledger.execution.keys import account_number
-from p2pledger.messages import Relay, parse_message
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput

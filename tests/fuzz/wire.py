@@ -12,9 +12,9 @@ from p2pledger.chain.transaction import parse
 from p2pledger.client import verify
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
 from p2pledger.consensus.journal import JournalRecord
+from p2pledger.engine.messages import PeerMessage, parse_message
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.health.registry import AnyOperation, decode_event, decode_operations
-from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.network import api
 from p2pledger.network.api import NODE
 from p2pledger.network.certificates import check_certificate, make_certificate

@@ -19,8 +19,8 @@ def patch(old: str, new: str) -> str:
     return f"""# rules: P21
 # stands for: nothing
 # scenario: {TEST}
---- a/p2pledger/sync.py
-+++ b/p2pledger/sync.py
+--- a/p2pledger/engine/sync.py
++++ b/p2pledger/engine/sync.py
 @@ -1,1 +1,1 @@
 -{old}
 +{new}
@@ -88,6 +88,6 @@ def test_a_change_to_its_patch_source_or_test_selects_a_mutant(tmp_path: Path) -
     path = tmp_path / "it.patch"
     path.write_text(patch(RETRY, "RETRY_MS = 1"))
     mutant = load(path)
-    for file in ("tests/mutants/it.patch", "p2pledger/sync.py", TEST.partition("::")[0]):
+    for file in ("tests/mutants/it.patch", "p2pledger/engine/sync.py", TEST.partition("::")[0]):
         assert affected_by({file, "README.md"}, [mutant]) == [mutant]
-    assert affected_by({"p2pledger/gossip.py"}, [mutant]) == []
+    assert affected_by({"p2pledger/engine/gossip.py"}, [mutant]) == []

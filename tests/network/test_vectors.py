@@ -6,7 +6,7 @@ To write the file anew after a change that is meant: `python -m tests.network.te
 import json
 from pathlib import Path
 
-from p2pledger.messages import BatchRequest, LiveLinks, PeerMessage, Status, parse_message
+from p2pledger.engine.messages import BatchRequest, LiveLinks, PeerMessage, Status, parse_message
 from p2pledger.network.api import Accepted, Challenge, Failure, GetAccount, Reply, Request, Submit, Welcome
 from p2pledger.network.authentication import check_hello, hello_statement, make_hello
 from p2pledger.network.certificates import make_certificate

@@ -10,7 +10,7 @@ import trio
 from p2pledger.chain.block import Header
 from p2pledger.consensus.messages import Certificate, Message, Signed, statement
 from p2pledger.demo.cluster import Cluster
-from p2pledger.messages import Agreement, Inquiry, InquiryAnswer, parse_message
+from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, parse_message
 from p2pledger.network.api import BlockReply, GetBlock, GetStatus, StatusReply
 from p2pledger.network.connection import connect
 from p2pledger.network.frame import FrameDecoder, encode_frame

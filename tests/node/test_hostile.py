@@ -20,8 +20,7 @@ from p2pledger.chain.transaction import Envelope, sign
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.consensus.messages import Certificate, Prepare, PrePrepare, ViewChange
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     BatchAnnounce,
     BatchPush,
     Certified,
@@ -34,6 +33,7 @@ from p2pledger.messages import (
     SyncBlock,
     Transfer,
 )
+from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.network.api import Outcomes, SubmitMany
 from p2pledger.network.connection import connect
 from p2pledger.network.frame import Tag, encode_frame

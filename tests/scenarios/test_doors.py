@@ -6,10 +6,10 @@ import pytest
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.messages import Message, NewView, Prepare, PrePrepare, Signed
 from p2pledger.consensus.verification import verify_message
-from p2pledger.messages import RangeReply, SyncBlock
+from p2pledger.engine.messages import RangeReply, SyncBlock
+from p2pledger.engine.sync import check_range
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Signature, View
-from p2pledger.sync import check_range
 from tests.scenarios.stage import Stage
 
 replace = msgspec.structs.replace

@@ -12,8 +12,8 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import EngineEffect, Now, Transmit
+from p2pledger.engine.messages import BatchAnnounce, parse_message
 from p2pledger.engine.proposer import Proposer
-from p2pledger.messages import BatchAnnounce, parse_message
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, Signature, View
 from p2pledger.sim.application import Put

@@ -7,10 +7,10 @@ import pytest
 from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.executor import parse_bodies
+from p2pledger.engine.gossip import PooledBatch
+from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.proposals import Selection
 from p2pledger.execution import keys
-from p2pledger.gossip import PooledBatch
-from p2pledger.mempool import Mempool
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.sim.members import adopt

@@ -9,8 +9,8 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare
+from p2pledger.engine.messages import InquiryAnswer
 from p2pledger.engine.restart_queries import RestartQueries
-from p2pledger.messages import InquiryAnswer
 from tests.scenarios.stage import Stage
 
 

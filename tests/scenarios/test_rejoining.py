@@ -10,11 +10,11 @@ from p2pledger.consensus.messages import ViewChange
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
 from p2pledger.engine.empty_blocks import AT_ONCE, EVERY_MS, EmptyBlockAllowance
 from p2pledger.engine.events import EngineEffect, Note, Now, Transmit, WakeUpFired
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import AWAITED, HeaderRequest, Status
 from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.view_follower import ViewFollower
-from p2pledger.gossip import Router
-from p2pledger.messages import AWAITED, HeaderRequest, Status
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Epoch, Height, View

@@ -20,12 +20,12 @@ from p2pledger.engine.admission import Admission
 from p2pledger.engine.events import Note, Now
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import BatchPool
+from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.node_account import NodeAccount
 from p2pledger.engine.origin_quota import OriginQuota
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.execute import NOT_INDEXED, BlockEffects
-from p2pledger.gossip import BatchPool
-from p2pledger.mempool import Mempool
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, Millis, NodeId, Nonce, View

@@ -7,9 +7,9 @@ from collections import Counter
 from random import Random
 from unittest.mock import patch
 
-from p2pledger import gossip
-from p2pledger.gossip import REMINDED_EACH
-from p2pledger.messages import Inquiry, Relay
+from p2pledger.engine import gossip
+from p2pledger.engine.gossip import REMINDED_EACH
+from p2pledger.engine.messages import Inquiry, Relay
 from p2pledger.primitives.codec import encode
 from tests.seeded.voices import require
 from tests.unit.engine.routers import Edges, Graph, line, mesh

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from p2pledger.engine.events import EngineEvent, LinkDown, LinkUp, ObserverLinked, WakeUpFired
-from p2pledger.messages import Certified, RangeReply, parse_message
-from p2pledger.observers import ObserverPass, ObserverSources, Reception, ServedObservers, ServingNode, is_stale
+from p2pledger.engine.messages import Certified, RangeReply, parse_message
+from p2pledger.engine.observers import ObserverPass, ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.node import SimNode

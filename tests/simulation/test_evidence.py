@@ -10,8 +10,8 @@ from p2pledger.consensus.messages import Prepare, Signed, same_statement, slot, 
 from p2pledger.consensus.recovery import HighWaterMark
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, Now
+from p2pledger.engine.messages import Agreement
 from p2pledger.execution.evidence import RecordedEvidence, caught
-from p2pledger.messages import Agreement
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 from p2pledger.sim.adversaries import Adversary, Equivocator, Silent

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
 from p2pledger.engine import catchup, forks, peer_heights
-from p2pledger.messages import Certified, RangeReply, parse_message
+from p2pledger.engine.messages import Certified, RangeReply, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Height
 from p2pledger.sim import InvariantBroken, Plan, run_plan

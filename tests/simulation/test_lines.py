@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from p2pledger.engine import executor
 from p2pledger.engine.lines import copies, packing, store
+from p2pledger.engine.messages import ChunksReply, LinesReply, parse_message
 from p2pledger.health import state_keys
-from p2pledger.messages import ChunksReply, LinesReply, parse_message
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.sim import InvariantBroken

@@ -4,8 +4,8 @@ import pytest
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.events import FromPeer, ProofWanted
+from p2pledger.engine.messages import SealRequest
 from p2pledger.engine.sealing import UNSEALED_MS_MAX
-from p2pledger.messages import SealRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.faults import Faults

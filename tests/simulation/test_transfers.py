@@ -7,9 +7,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.pruned import prunable
-from p2pledger.engine.ports import PutPruned
-from p2pledger.engine.statesync import install, pruned_blocks, serve
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     PairsReply,
     PastBlock,
     PastReply,
@@ -19,6 +17,8 @@ from p2pledger.messages import (
     TransferPart,
     parse_message,
 )
+from p2pledger.engine.ports import PutPruned
+from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from p2pledger.sim.adversaries import Adversary

@@ -7,7 +7,7 @@ import pytest
 from bench.votes import block_cost
 from p2pledger.consensus.messages import Prepare, Signed, statement
 from p2pledger.engine.events import FromPeer, Note, VerifyMessage
-from p2pledger.messages import Agreement, LiveLinks
+from p2pledger.engine.messages import Agreement, LiveLinks
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.world import World
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from p2pledger.engine.lines.gaps import Gap, Gaps
 from p2pledger.engine.lines.packing import PACK_AFTER_MS
 from p2pledger.engine.lines.store import LineSource, LineStore, chunk_start
+from p2pledger.engine.messages import ChunkCopies, ChunkCopy, LineSpan
 from p2pledger.execution.logs import LogFormat, line_key
-from p2pledger.messages import ChunkCopies, ChunkCopy, LineSpan
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 

@@ -15,13 +15,12 @@ from p2pledger.chain.validators import ValidatorSet
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import Router
 from p2pledger.engine.lines.copies import GapFiller
 from p2pledger.engine.lines.gaps import Gaps, gaps_of, recorded_gaps, spans
 from p2pledger.engine.lines.store import LineStore, chunk_start
 from p2pledger.engine.lines.table import LineTable
-from p2pledger.execution.logs import LogFormat
-from p2pledger.gossip import Router
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     LINES_HELD,
     ChunkCopies,
     ChunkCopy,
@@ -32,6 +31,7 @@ from p2pledger.messages import (
     LinesReply,
     LinesRequest,
 )
+from p2pledger.execution.logs import LogFormat
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, NodeId

@@ -10,8 +10,8 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from p2pledger.engine.lines.store import GAPS, LineSource, LineStore, chunk_start, unchecked
+from p2pledger.engine.messages import LineNumber
 from p2pledger.execution.logs import LogEnd, LogFormat, line_key
-from p2pledger.messages import LineNumber
 from p2pledger.primitives.codec import Record, Shape, Value, decode, encode
 from p2pledger.state.view import StateView
 

@@ -12,6 +12,7 @@ from p2pledger.chain.validators import ValidatorSet
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import Router
 from p2pledger.engine.lines.check import LineChecker
 from p2pledger.engine.lines.copies import GapFiller
 from p2pledger.engine.lines.fetch import LineFetcher
@@ -20,11 +21,7 @@ from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.lines.serve import LineServer
 from p2pledger.engine.lines.store import VERIFIED, verified_row
 from p2pledger.engine.lines.table import LineTable
-from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.timers import Timers
-from p2pledger.execution.logs import LogFormat
-from p2pledger.gossip import Router
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     ChunkCopies,
     ChunksReply,
     ChunksRequest,
@@ -34,6 +31,9 @@ from p2pledger.messages import (
     LinesReply,
     LinesRequest,
 )
+from p2pledger.engine.rate_limit import RateLimit
+from p2pledger.engine.timers import Timers
+from p2pledger.execution.logs import LogFormat
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import NodeId
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import Router
 from p2pledger.engine.lines.copies import COPY_BYTES, copy_chunks
 from p2pledger.engine.lines.fetch import PAUSE_MS, PLAIN_LINES
 from p2pledger.engine.lines.store import LineStore, chunk_start, read_chunk
+from p2pledger.engine.messages import ChunksReply, ChunksRequest, LinesReply, LinesRequest, LogChunk
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.execution.logs import LogFormat
-from p2pledger.gossip import Router
-from p2pledger.messages import ChunksReply, ChunksRequest, LinesReply, LinesRequest, LogChunk
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import NodeId
 

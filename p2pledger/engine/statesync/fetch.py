@@ -20,16 +20,8 @@ from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.events import EngineEffect, Note, Reopen, WriteStagingRows
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, StagingStore
-from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
-from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, add_staged_epochs, at, staging_rows
-from p2pledger.engine.statesync.missing import MissingState
-from p2pledger.engine.statesync.pruned_blocks import check_past
-from p2pledger.engine.statesync.received import ReceivedState
-from p2pledger.engine.statesync.serve import IDLE_MS
-from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Router
-from p2pledger.messages import (
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import (
     STATE_WANTED,
     GroupsReply,
     GroupsRequest,
@@ -44,6 +36,14 @@ from p2pledger.messages import (
     StateShown,
     Transfer,
 )
+from p2pledger.engine.ports import LedgerStore, StagingStore
+from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
+from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, add_staged_epochs, at, staging_rows
+from p2pledger.engine.statesync.missing import MissingState
+from p2pledger.engine.statesync.pruned_blocks import check_past
+from p2pledger.engine.statesync.received import ReceivedState
+from p2pledger.engine.statesync.serve import IDLE_MS
+from p2pledger.engine.timers import Timers
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError

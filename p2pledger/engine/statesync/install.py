@@ -21,6 +21,7 @@ from p2pledger.chain.pruned import AnyBatch
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import entering
+from p2pledger.engine.messages import PastBlock, PastReply, StateShown
 from p2pledger.engine.ports import (
     AppendBlock,
     LedgerStore,
@@ -35,7 +36,6 @@ from p2pledger.engine.ports import (
 )
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
 from p2pledger.engine.statesync.received import ROW, bucket_key, buckets_on, place_in
-from p2pledger.messages import PastBlock, PastReply, StateShown
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

@@ -9,8 +9,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from p2pledger.engine.messages import (
+    GroupsReply,
+    GroupsRequest,
+    PairsReply,
+    PairsRequest,
+    RowsReply,
+    RowsRequest,
+    StateShown,
+)
 from p2pledger.engine.statesync.received import ROW, ReceivedState
-from p2pledger.messages import GroupsReply, GroupsRequest, PairsReply, PairsRequest, RowsReply, RowsRequest, StateShown
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.state.buckets import PAIR_BYTES
 from p2pledger.state.tree import (

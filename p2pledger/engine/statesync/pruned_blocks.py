@@ -17,9 +17,9 @@ from p2pledger.chain.transaction import Body
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.journal import CommittedRecord
+from p2pledger.engine.messages import PastBlock, PastReply, PastRequest
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution import keys
-from p2pledger.messages import PastBlock, PastReply, PastRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore

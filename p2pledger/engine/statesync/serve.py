@@ -8,11 +8,7 @@ and `RateLimit` controls how often a node gets one.
 from collections.abc import Container, Iterable
 
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, StateSnapshot
-from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.statesync.pruned_blocks import past_reply
-from p2pledger.engine.timers import Timers
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     GroupsReply,
     GroupsRequest,
     PairsReply,
@@ -23,6 +19,10 @@ from p2pledger.messages import (
     RowsRequest,
     StateShown,
 )
+from p2pledger.engine.ports import LedgerStore, StateSnapshot
+from p2pledger.engine.rate_limit import RateLimit
+from p2pledger.engine.statesync.pruned_blocks import past_reply
+from p2pledger.engine.timers import Timers
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.state.tree import (

@@ -6,13 +6,8 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, StagingStore
-from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.statesync.fetch import StateFetcher
-from p2pledger.engine.statesync.serve import SCANS_MAX, StateServer
-from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Router
-from p2pledger.messages import (
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import (
     GroupsRequest,
     HeaderRequest,
     PairsRequest,
@@ -20,6 +15,11 @@ from p2pledger.messages import (
     RowsRequest,
     Transfer,
 )
+from p2pledger.engine.ports import LedgerStore, StagingStore
+from p2pledger.engine.rate_limit import RateLimit
+from p2pledger.engine.statesync.fetch import StateFetcher
+from p2pledger.engine.statesync.serve import SCANS_MAX, StateServer
+from p2pledger.engine.timers import Timers
 from p2pledger.primitives.ids import Height, NodeId
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
-from p2pledger.messages import ForwardAnswer, ForwardRefusal, ForwardRequest
+from p2pledger.engine.messages import ForwardAnswer, ForwardRefusal, ForwardRequest
 from p2pledger.network.clients import Decided
 from p2pledger.network.ledger_api import DETAIL_CHARS_MAX, Submit
 from p2pledger.node.driver import Answered, Driver

@@ -11,10 +11,10 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.new_member import certificate_of
 from p2pledger.chain.validators import quorum
 from p2pledger.engine.diagnosis import ProblemKind
+from p2pledger.engine.messages import ConditionAnswer, ConditionRequest, parse_message
 from p2pledger.execution import epoch_configs, keys, validator_set
 from p2pledger.health.key_release import lost_shares
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
-from p2pledger.messages import ConditionAnswer, ConditionRequest, parse_message
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
 from p2pledger.network.status_api import Report

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from p2pledger.engine.archive import ArchivePart, ArchiveReader
+from p2pledger.engine.messages import PastBlock, PastReply
 from p2pledger.engine.ports import LedgerStore, LedgerWrite, TakeBack
 from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
-from p2pledger.messages import PastBlock, PastReply
 from p2pledger.node.home.damage import require_sound_state
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger

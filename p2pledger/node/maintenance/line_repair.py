@@ -13,8 +13,8 @@ from typing import NamedTuple
 from p2pledger.engine.lines.copies import GapFiller, copy_chunks
 from p2pledger.engine.lines.gaps import GapCount, Gaps, find_gaps, gaps_of, put_gaps, spans, with_losses
 from p2pledger.engine.lines.store import PACK, SHARED, LineSource, LineStore, Rows, unchecked, verified_row
+from p2pledger.engine.messages import ChunkCopies
 from p2pledger.execution.logs import LogFormat
-from p2pledger.messages import ChunkCopies
 from p2pledger.node.home.damage import page_damage
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError

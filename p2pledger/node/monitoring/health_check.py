@@ -11,7 +11,7 @@ import structlog
 from p2pledger.engine.diagnosis import Check, Condition, Problem, ValidatorHealth, failed, judge
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
-from p2pledger.observers import is_stale
+from p2pledger.engine.observers import is_stale
 from p2pledger.primitives.ids import Height, NodeId
 
 STILL_MS_LEAST = 10_000

@@ -14,8 +14,8 @@ from p2pledger.chain.addresses import Endpoint
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import HandOver
+from p2pledger.engine.messages import ConditionAnswer, ConditionRequest
 from p2pledger.engine.ports import LedgerStore
-from p2pledger.messages import ConditionAnswer, ConditionRequest
 from p2pledger.network.peers import PeerLinks
 from p2pledger.network.status_api import (
     ConditionReply,

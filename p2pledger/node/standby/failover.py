@@ -14,8 +14,8 @@ from p2pledger.consensus.journal import KeyJournal
 from p2pledger.consensus.messages import Message, Signed
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, OwnSigned
+from p2pledger.engine.messages import Certified
 from p2pledger.engine.ports import LedgerStore, TakeJournal
-from p2pledger.messages import Certified
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver

@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 import msgspec
 import trio
 
+from p2pledger.engine.observers import ObserverPass, issue_pass
 from p2pledger.network.certificates import make_certificate
 from p2pledger.node.config import SignerSection
 from p2pledger.node.home.home import Home, NodeKeys
-from p2pledger.observers import ObserverPass, issue_pass
 from p2pledger.primitives.crypto import Domain, SigningKey, tagged_hash
 from p2pledger.primitives.errors import PeerFault, Rejected, Superseded, Unavailable
 from p2pledger.primitives.ids import NodeId, ValidatorId

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.block import Header, unsettled_after
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare, Signed, statement
-from p2pledger.messages import Agreement, Relay, parse_message
+from p2pledger.engine.messages import Agreement, Relay, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash
 

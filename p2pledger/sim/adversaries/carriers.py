@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from p2pledger.chain.batch import Batch, parse_batch, seal
 from p2pledger.chain.block import Header
 from p2pledger.chain.transaction import sign
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     BatchPush,
     Certified,
     HeaderReply,

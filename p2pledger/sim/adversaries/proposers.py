@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.block import Header, transaction_root
 from p2pledger.consensus.messages import Commit, NewView, Prepare, PrePrepare, SignedClaim, ViewChange
-from p2pledger.messages import Agreement, parse_message
+from p2pledger.engine.messages import Agreement, parse_message
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BatchId, Millis, NodeId
 from p2pledger.sim.adversaries.base import Adversary, Rewriter

@@ -13,7 +13,7 @@ from p2pledger.consensus.messages import (
     ViewChange,
     Vote,
 )
-from p2pledger.messages import Status
+from p2pledger.engine.messages import Status
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Signature, View
 from p2pledger.sim.adversaries.base import Adversary

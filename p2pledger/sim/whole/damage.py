@@ -8,9 +8,9 @@ import msgpack
 from msgspec.structs import replace
 
 from p2pledger.engine.lines.store import chunk_start
+from p2pledger.engine.messages import ChunkCopy, ChunksReply, LinesReply, parse_message
 from p2pledger.engine.ports import StateStore
 from p2pledger.health.access.log_format import PatientLogs
-from p2pledger.messages import ChunkCopy, ChunksReply, LinesReply, parse_message
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.primitives.codec import encode

@@ -9,16 +9,16 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.events import Note, Now, Transmit, WriteLines
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import Router
 from p2pledger.engine.lines.keeper import LineKeeper
 from p2pledger.engine.lines.store import LineStore, loose_rows, verified_row
+from p2pledger.engine.messages import HeaderRequest, LinesReply, LinesRequest, parse_message
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.logs import line_key
-from p2pledger.gossip import Router
 from p2pledger.health import state_keys
 from p2pledger.health.access.log import LogHead, LogLine, line_hash
 from p2pledger.health.access.log_format import PatientLogs
-from p2pledger.messages import HeaderRequest, LinesReply, LinesRequest, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.rules import KNOWN
 from p2pledger.sim.consortium import found

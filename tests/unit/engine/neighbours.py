@@ -28,9 +28,9 @@ from p2pledger.engine.events import (
 )
 from p2pledger.engine.events import Write as WriteEffect
 from p2pledger.engine.executor import genesis_flush
+from p2pledger.engine.messages import PeerMessage, parse_message
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.statesync.install import install_staged_state
-from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.sim.consortium import WALL_START_MS

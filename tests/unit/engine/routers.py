@@ -3,8 +3,8 @@
 from collections import Counter, deque
 from itertools import combinations
 
-from p2pledger.gossip import Router, Transmission
-from p2pledger.messages import Inquiry, LiveLinks, Relay, parse_message
+from p2pledger.engine.gossip import Router, Transmission
+from p2pledger.engine.messages import Inquiry, LiveLinks, Relay, parse_message
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.sim.consortium import seeded_key

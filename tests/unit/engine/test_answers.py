@@ -9,10 +9,11 @@ from p2pledger.chain.block import Header
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.dissemination import ANSWER_BYTES_MAX
 from p2pledger.engine.events import EngineEffect, FromPeer, Now, Transmit
+from p2pledger.engine.gossip import Transmission
+from p2pledger.engine.messages import BatchPush, BatchRequest, RangeRequest, Status, parse_message
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS, ASK_MS, BURST, RateLimit
+from p2pledger.engine.sync import RETRY_MS
 from p2pledger.engine.timers import Timers
-from p2pledger.gossip import Transmission
-from p2pledger.messages import BatchPush, BatchRequest, RangeRequest, Status, parse_message
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
@@ -20,7 +21,6 @@ from p2pledger.primitives.ids import BatchId, Bytes32, Epoch, Height, NodeId, Vi
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.sync import RETRY_MS
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, GENESIS, append, body, header
 

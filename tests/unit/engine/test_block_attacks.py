@@ -7,15 +7,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger import sync
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
-from p2pledger.engine import proposals
+from p2pledger.engine import proposals, sync
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.messages import RangeReply, SyncBlock
 from p2pledger.engine.proposals import OriginWindows, Verdict, judge
 from p2pledger.execution.windows import UsedNumbers
-from p2pledger.messages import RangeReply, SyncBlock
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, Millis

@@ -6,17 +6,17 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from p2pledger import sync
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.engine import sync
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
-from p2pledger.messages import Certified, HeaderReply, PeerMessage, RangeReply
+from p2pledger.engine.messages import Certified, HeaderReply, PeerMessage, RangeReply
+from p2pledger.engine.sync import check_range
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.sync import check_range
 from tests.unit.engine.neighbours import (
     TIP,
     Change,

@@ -12,9 +12,9 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
-from p2pledger.gossip import PooledBatch
 from p2pledger.primitives.ids import Height, Millis, Nonce
 from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
 from p2pledger.sim.application import Put, RegisterApplication

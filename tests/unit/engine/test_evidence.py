@@ -16,10 +16,10 @@ from p2pledger.engine.admission import Admission
 from p2pledger.engine.events import Note, Now, Write
 from p2pledger.engine.evidence import Contradiction, Evidence, evidence_of
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.node_account import OFFER_MS, NodeAccount
 from p2pledger.engine.ports import PutJournal
 from p2pledger.engine.timers import Timers
-from p2pledger.mempool import Mempool
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected

@@ -12,9 +12,9 @@ from p2pledger.chain.transaction import assemble, parse, sign
 from p2pledger.engine.admission import Admission
 from p2pledger.engine.dissemination import Dissemination
 from p2pledger.engine.events import Now
-from p2pledger.gossip import BatchPool, Router
-from p2pledger.mempool import Mempool
-from p2pledger.messages import Inquiry, Relay, parse_message
+from p2pledger.engine.gossip import BatchPool, Router
+from p2pledger.engine.mempool import Mempool
+from p2pledger.engine.messages import Inquiry, Relay, parse_message
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Millis, NodeId, Nonce, Signature

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.engine.messages import GroupsReply, GroupsRequest, PairsReply, PairsRequest, StateShown
 from p2pledger.engine.ports import StateFlush
 from p2pledger.engine.statesync import install, serve
 from p2pledger.engine.statesync.missing import MissingState
 from p2pledger.engine.statesync.received import ROW, ReceivedState, bucket_key
-from p2pledger.messages import GroupsReply, GroupsRequest, PairsReply, PairsRequest, StateShown
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state import tree

@@ -12,8 +12,8 @@ from p2pledger.engine.lines import check, fetch, table
 from p2pledger.engine.lines.gaps import Gap, GapCount, recorded_gaps
 from p2pledger.engine.lines.store import GAPS, PACK, SHARED, VERIFIED
 from p2pledger.engine.lines.view import LinesMissing
+from p2pledger.engine.messages import ChunksReply, ChunksRequest, LinesHeld, LinesReply
 from p2pledger.execution.logs import line_key
-from p2pledger.messages import ChunksReply, ChunksRequest, LinesHeld, LinesReply
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.state.ordered import OrderedMap
 from tests.unit.engine.line_keepers import LOGS, Keepers, made_up, rows_of

@@ -1,8 +1,8 @@
 """One source of nonces for all that a validator's node sends, and what becomes of what is not taken."""
 
 from p2pledger.engine.events import DutiesDue, Note
+from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.node_account import OFFER_MS
-from p2pledger.mempool import Mempool
 from p2pledger.sim.application import Put
 from p2pledger.sim.consortium import WALL_START_MS
 from tests.unit.engine.test_evidence import FOUNDING, Desk, evidence_of, pair

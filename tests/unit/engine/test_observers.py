@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.observers import (
+from p2pledger.engine.observers import (
     CHANGE_MS,
     LOOK_MS,
     PASS_MS,

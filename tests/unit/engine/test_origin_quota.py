@@ -10,9 +10,9 @@ from p2pledger.chain.batch import Batch, InvalidBatch, batch_id, check_batch, pa
 from p2pledger.chain.receipt import executed
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.dissemination import Dissemination
+from p2pledger.engine.gossip import BatchPool
 from p2pledger.engine.origin_quota import DECIDED_REMEMBERED, GOOD_PER_STEP, OriginQuota
 from p2pledger.execution.execute import NOT_INDEXED, BlockEffects
-from p2pledger.gossip import BatchPool
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import BatchId, ChainId, Height, Millis, NodeId, Nonce

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from p2pledger.engine.mempool import UNDECIDED_LEAST, Mempool
 from p2pledger.engine.proposer import BlockSizeTarget
 from p2pledger.engine.round_time import RoundTime
-from p2pledger.mempool import UNDECIDED_LEAST, Mempool
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
 from p2pledger.primitives.limits import BLOCK_TRANSACTIONS_LEAST, BLOCK_TRANSACTIONS_TARGET

@@ -7,9 +7,9 @@ from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
-from p2pledger.gossip import PooledBatch
 from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.rules import three
 from p2pledger.state import tree

@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from p2pledger.consensus.messages import Commit, Signed
 from p2pledger.engine.events import Now
+from p2pledger.engine.messages import CLOCK, Agreement, HeaderRequest, Status
 from p2pledger.engine.peer_activity import SILENCE_MS_LEAST, PeerActivity
 from p2pledger.engine.timers import Timers
-from p2pledger.messages import CLOCK, Agreement, HeaderRequest, Status
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, NodeId, Signature, View
 from tests.scenarios.stage import Stage

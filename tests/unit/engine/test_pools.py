@@ -9,8 +9,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
-from p2pledger.gossip import BatchPool
-from p2pledger.mempool import Mempool
+from p2pledger.engine.gossip import BatchPool
+from p2pledger.engine.mempool import Mempool
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import ChainId, Millis, Nonce

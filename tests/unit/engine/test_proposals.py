@@ -9,9 +9,9 @@ from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import BatchPool, PooledBatch
 from p2pledger.engine.proposals import OriginWindows, Selection, Verdict, build, judge, select
 from p2pledger.execution.windows import WINDOW, UsedNumbers
-from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.primitives.ids import Millis, NodeId, Nonce
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found

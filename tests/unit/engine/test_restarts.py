@@ -4,9 +4,9 @@ from itertools import pairwise
 
 import pytest
 
-from p2pledger import gossip
-from p2pledger.gossip import Router
-from p2pledger.messages import Inquiry, Relay, parse_message
+from p2pledger.engine import gossip
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import Inquiry, Relay, parse_message
 from p2pledger.primitives.ids import NodeId
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.world import World

@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from p2pledger import gossip
-from p2pledger.messages import BatchRequest, Inquiry, Relay, parse_message
+from p2pledger.engine import gossip
+from p2pledger.engine.messages import BatchRequest, Inquiry, Relay, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId

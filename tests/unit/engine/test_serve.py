@@ -1,10 +1,10 @@
 """P23: what others can make a node do by asking for its state is bounded."""
 
 from p2pledger.engine.events import Now
+from p2pledger.engine.messages import RowsReply, RowsRequest, StateShown
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.statesync.serve import GROWTH_MAX, IDLE_MS, SCAN_IDLE_MS, SCANS_MAX, VIEW_MS, StateServer
 from p2pledger.engine.timers import Timers
-from p2pledger.messages import RowsReply, RowsRequest, StateShown
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.state.tree import PARTS
 from tests.unit.engine.test_transfers import pruned

@@ -6,10 +6,10 @@ from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.gossip import BatchPool, PooledBatch
 from p2pledger.engine.proposals import Selection, Verdict, build, select
 from p2pledger.execution.governance import CastVote
 from p2pledger.execution.steps import steps_of
-from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.rules import three, two
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore

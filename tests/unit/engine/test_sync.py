@@ -1,7 +1,7 @@
 """Whom to ask when behind (P21)."""
 
+from p2pledger.engine.sync import RETRY_MS, Syncer
 from p2pledger.primitives.ids import Height, NodeId
-from p2pledger.sync import RETRY_MS, Syncer
 from tests.scenarios.stage import Stage
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(3)]

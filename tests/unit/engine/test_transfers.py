@@ -7,10 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.pruned import prunable
-from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
-from p2pledger.engine.statesync import install, pruned_blocks, serve
-from p2pledger.engine.statesync.received import ReceivedState
-from p2pledger.messages import (
+from p2pledger.engine.messages import (
     STATE_WANTED,
     HeaderRequest,
     PairsReply,
@@ -23,6 +20,9 @@ from p2pledger.messages import (
     Transfer,
     TransferPart,
 )
+from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
+from p2pledger.engine.statesync import install, pruned_blocks, serve
+from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.primitives.ids import BatchId, Height
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.attack import Without

@@ -8,9 +8,9 @@ from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.transaction import parse
 from p2pledger.contracts.checker import check
 from p2pledger.contracts.parser import translate
+from p2pledger.engine.gossip import BatchPool, PooledBatch
 from p2pledger.engine.proposals import select
 from p2pledger.execution.steps import count_fitting, steps_by_state
-from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.health.access import quotas
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.consent.restrictions import Restrict

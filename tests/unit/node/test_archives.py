@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.engine.archive import ArchivePart
+from p2pledger.engine.messages import PastReply
 from p2pledger.engine.retention import Retention
-from p2pledger.messages import PastReply
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import snapshot

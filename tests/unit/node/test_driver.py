@@ -17,9 +17,9 @@ from p2pledger.consensus.messages import Commit, Message, Prepare, Signed, state
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Submitted, Write
 from p2pledger.engine.executor import genesis_flush
+from p2pledger.engine.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.execution.contract import Application, Call, Outcome
-from p2pledger.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
 from p2pledger.node.environment import NodeEnvironment

@@ -7,7 +7,7 @@ import pytest
 from p2pledger.client.line_copies import objection, objection_to_wiping, summary
 from p2pledger.engine.diagnosis import Problem
 from p2pledger.engine.events import Now
-from p2pledger.messages import LinesHeld
+from p2pledger.engine.messages import LinesHeld
 from p2pledger.node.monitoring.gauges import MetricsCollector
 from p2pledger.node.monitoring.line_copies import line_status
 from p2pledger.node.monitoring.metrics import make_metrics

@@ -9,7 +9,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from p2pledger.engine.events import HandOver
-from p2pledger.messages import ConditionAnswer, ConditionRequest
+from p2pledger.engine.messages import ConditionAnswer, ConditionRequest
 from p2pledger.network.status_api import GetMember, MemberReply, Report
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
 from p2pledger.node.home.home import Home

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from p2pledger.chain.epoch_config import first_epoch_config
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.events import Now
+from p2pledger.engine.messages import Status
 from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.health.consent.contracts import ConsentRevoke
@@ -19,7 +20,6 @@ from p2pledger.health.key_release.deposits import DepositTable, newest_table
 from p2pledger.health.key_release.policy import ReleaseEntry, ReleaseRequest
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.threshold_key.contracts import ActiveKey, newest_key
-from p2pledger.messages import Status
 from p2pledger.network import api
 from p2pledger.network.clients import Session
 from p2pledger.network.dry_run_api import Foresee, JudgeAccess

@@ -6,7 +6,7 @@ import msgpack
 import msgspec
 import pytest
 
-from p2pledger.messages import PeerMessage, Status
+from p2pledger.engine.messages import PeerMessage, Status
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from tests.fuzz.records import LIMIT, every_kind, sample_of

@@ -9,7 +9,7 @@ import msgpack
 import msgspec
 import pytest
 
-from p2pledger.messages import PeerMessage, Status
+from p2pledger.engine.messages import PeerMessage, Status
 from p2pledger.primitives import codec
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput

@@ -27,7 +27,7 @@ from p2pledger.consensus.messages import (
     Vote,
     statement,
 )
-from p2pledger.messages import Agreement, Inquiry, InquiryAnswer, PeerMessage, Status
+from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, PeerMessage, Status
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
 from p2pledger.consensus.messages import Commit, Prepare, PrePrepare
-from p2pledger.messages import Agreement
+from p2pledger.engine.messages import Agreement
 from p2pledger.primitives.ids import Epoch, View
 from p2pledger.sim.adversaries.base import Adversary
 from p2pledger.sim.checker import InvariantBroken

@@ -13,8 +13,8 @@ from p2pledger.chain.receipt import executed as receipt_of
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Signed, statement_of
+from p2pledger.engine.messages import Agreement, BatchAnnounce, Certified, Inquiry, InquiryAnswer
 from p2pledger.execution.evidence import ValidatorEvidence
-from p2pledger.messages import Agreement, BatchAnnounce, Certified, Inquiry, InquiryAnswer
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code

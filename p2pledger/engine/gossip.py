@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.transaction import Transaction
-from p2pledger.messages import Agreement, BatchPush, LiveLinks, PeerMessage, Relay
+from p2pledger.engine.messages import Agreement, BatchPush, LiveLinks, PeerMessage, Relay
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Value, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify

@@ -15,7 +15,7 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.pruned import decode_pruned
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.messages import Certificate
-from p2pledger.messages import RangeReply, SyncBlock
+from p2pledger.engine.messages import RangeReply, SyncBlock
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, NodeId
