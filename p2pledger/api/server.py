@@ -14,8 +14,8 @@ from p2pledger.api.handlers import Handlers
 from p2pledger.api.tokens import TokenFile
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS, reason
+from p2pledger.health_wire.api import AccountReply, GetAccount
 from p2pledger.http.service import open_service, serve_until_signal
-from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.node.config import Address
 from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
 from p2pledger.primitives.errors import ConfigError

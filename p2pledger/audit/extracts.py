@@ -19,7 +19,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.medicines.stock import LEVELS_MAX, UnitStatus, decode_lot, decode_pack, decode_unit
 from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import VitalsAnchored, decode_gateway
-from p2pledger.network.api import StateReply
+from p2pledger.health_wire.api import StateReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 from p2pledger.primitives.ids import Bytes16, ChainId

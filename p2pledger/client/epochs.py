@@ -14,10 +14,10 @@ import trio
 from p2pledger import rules
 from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.client.connection import ClientConnection
 from p2pledger.consensus.anchor import Anchor, UnknownValidators
 from p2pledger.consensus.epoch_change import EpochChangeProof, RivalPassage, follow
 from p2pledger.moved import names_of
-from p2pledger.network.connection import ClientConnection
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import (

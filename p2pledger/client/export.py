@@ -27,8 +27,8 @@ from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import release_log
+from p2pledger.health_wire.api import LogReply
 from p2pledger.moved import names_of
-from p2pledger.network.api import LogReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import U64, Bytes16, ChainId, Height

@@ -38,8 +38,7 @@ from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
-from p2pledger.moved import names_of
-from p2pledger.network.api import (
+from p2pledger.health_wire.api import (
     AccountReply,
     BlockReply,
     ConsentsReply,
@@ -67,8 +66,9 @@ from p2pledger.network.api import (
     SharesReply,
     StateReply,
 )
-from p2pledger.network.dry_run_api import JudgeAccess
-from p2pledger.network.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
+from p2pledger.health_wire.dry_run_api import JudgeAccess
+from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
+from p2pledger.moved import names_of
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record

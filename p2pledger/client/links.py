@@ -11,7 +11,7 @@ import trio
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.sessions import Sessions
-from p2pledger.network.api import Question, Reply, SubmitMany
+from p2pledger.health_wire.api import Question, Reply, SubmitMany
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput

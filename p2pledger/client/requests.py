@@ -15,7 +15,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node, NodesInTurn
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.network.api import Failure, Question, Reply
+from p2pledger.health_wire.api import Failure, Question, Reply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Rejected, Unavailable

@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from p2pledger.network.api import GetAccount, Question, Reply, SubmitMany
-from p2pledger.network.connection import AccountSessionsFull, ClientConnection, connect
+from p2pledger.client.connection import ClientConnection, connect
+from p2pledger.health_wire.api import GetAccount, Question, Reply, SubmitMany
+from p2pledger.network.connection import AccountSessionsFull
 from p2pledger.network.transport import Transport
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable

@@ -12,8 +12,8 @@ from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Cons
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.network.api import Question, Reply
-from p2pledger.network.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
+from p2pledger.health_wire.api import Question, Reply
+from p2pledger.health_wire.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.crypto import SigningKey

@@ -27,7 +27,7 @@ from p2pledger.custodian.service.database import Tables, custodian_of, open_tabl
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
-from p2pledger.network.api import Judge, JudgeReply, Question
+from p2pledger.health_wire.api import Judge, JudgeReply, Question
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, P2PLedgerError, PeerFault, Rejected, StoreError, Unavailable

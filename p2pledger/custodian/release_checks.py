@@ -22,8 +22,8 @@ from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.records.versions import decode_version
-from p2pledger.network.api import SharesReply
-from p2pledger.network.share_api import ProbeShare
+from p2pledger.health_wire.api import SharesReply
+from p2pledger.health_wire.share_api import ProbeShare
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, ProofError, Rejected, Unavailable
 from p2pledger.records.manifest import Manifest, ManifestEntry

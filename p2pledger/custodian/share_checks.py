@@ -12,7 +12,7 @@ from p2pledger.client.threshold_keys import newest
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.health.key_release.share_census import ShareCount
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
-from p2pledger.network.share_api import ShareCountsReply
+from p2pledger.health_wire.share_api import ShareCountsReply
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.storage.share_files import ShareFiles

@@ -20,8 +20,8 @@ from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.submission import Settled
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.network.api import LineReply, LogReply, Question
-from p2pledger.network.patient_api import MergedConsentsReply
+from p2pledger.health_wire.api import LineReply, LogReply, Question
+from p2pledger.health_wire.patient_api import MergedConsentsReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable

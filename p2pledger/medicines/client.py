@@ -28,8 +28,8 @@ from p2pledger.health.medicines.trade_keys import (
     sign_terms,
 )
 from p2pledger.health.vocabulary import Handle
+from p2pledger.health_wire.medicine_api import HOLDERS_MAX, GetHolders, HoldersReply, LotHolder
 from p2pledger.medicines.epcis.gs1 import Gs1Code
-from p2pledger.network.medicine_api import HOLDERS_MAX, GetHolders, HoldersReply, LotHolder
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey

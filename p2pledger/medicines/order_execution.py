@@ -39,6 +39,7 @@ from p2pledger.health.medicines.stock import (
     has_ended,
 )
 from p2pledger.health.vocabulary import Handle
+from p2pledger.health_wire.medicine_api import CONTENTS_PACKS_MAX, GetPackContents, PackContentsReply
 from p2pledger.medicines.capture import (
     Containment,
     ContentsOrder,
@@ -52,7 +53,6 @@ from p2pledger.medicines.capture import (
 )
 from p2pledger.medicines.client import PackageNames, Trader, batches, commission, outermost_pack, unit_of
 from p2pledger.medicines.epcis.gs1 import Gs1Code
-from p2pledger.network.medicine_api import CONTENTS_PACKS_MAX, GetPackContents, PackContentsReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey

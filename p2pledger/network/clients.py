@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any
 
 import structlog
 import trio
@@ -20,7 +20,6 @@ from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, Ses
 from p2pledger.network.authentication import check_hello
 from p2pledger.network.budget import TokenBucket
 from p2pledger.network.client_version import ClientProgram, declared_version
-from p2pledger.network.connection import ClientConnection, connect
 from p2pledger.network.deadline import MovableDeadline
 from p2pledger.network.fork import PROBE, Fork
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
@@ -54,11 +53,7 @@ from p2pledger.primitives.errors import (
 )
 from p2pledger.primitives.ids import AccountKey, ChainId, NodeId
 
-if TYPE_CHECKING:  # These import the health application, which not every node loads.
-    from p2pledger.network.api import Reply, Request
-    from p2pledger.network.feed_api import Cursor, Subscribe
-
-__all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Session", "connect"]
+__all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Session", "connect"]  # noqa: F822 -- two have moved
 
 _log = structlog.get_logger(__name__)
 
@@ -70,14 +65,14 @@ _RECEIVE_BYTES = 64 * 1024
 
 Handler = Callable[[Session, Any], Awaitable[Record]]
 """A function that answers one request in the port's protocol."""
-Decided = Callable[["Reply | Rejected"], None]
-Taker = Callable[[Session, "Request", Decided], bool]
+Decided = Callable[[Record | Rejected], None]
+Taker = Callable[[Session, Any, Decided], bool]
 """Handles high-volume requests without starting a task. It returns True and calls back once, now or later, if the
 session still exists; for SubmitMany it calls back until the last Outcomes. It may instead return False, which leaves
 the request to the handler, or raise as a handler does. In both of these cases it must not call back.
 """
-Feeder = Callable[[Session, "Subscribe", "Cursor"], Awaitable[Record]]
-"""A function that waits for a subscription's next reply from a given position: a FeedReply, or else `fork.PROBE`."""
+Feeder = Callable[[Session, Any, Any], Awaitable[Record]]
+"""A function that waits for a subscription's next reply from a given position: a page, or else `fork.PROBE`."""
 
 
 @dataclass(slots=True)
@@ -115,11 +110,11 @@ class ClientServer:
         handler: Handler,
         role_of: Callable[[AccountKey], str],
         *,
+        dialect: Dialect,
         taker: Taker | None = None,
         feeder: Feeder | None = None,
         settings: ClientSettings | None = None,
         transport: Transport = TLS_OVER_TCP,
-        dialect: Dialect | None = None,
     ) -> None:
         self.node = NodeId(key.public)
         self.settings = settings or ClientSettings()
@@ -134,7 +129,7 @@ class ClientServer:
         self._feeder = feeder
         self._role_of = role_of
         self._transport = transport
-        self._dialect = dialect or _health_dialect()
+        self._dialect = dialect
         self._secured = transport.client_port(key, certificate)
         self._lobby = PendingConnections(self.settings.pre_auth_max)
         self.readers = OutboxGroup(self.settings.all_unread_max)
@@ -345,7 +340,7 @@ class ClientServer:
 
     async def _answer(self, connection: _Connection, session: Session, request: Any) -> None:
         if isinstance(request, self._dialect.subscription or ()):
-            await self._feed(connection, session, cast("Subscribe", request))
+            await self._feed(connection, session, request)
         elif isinstance(request, SubmitMany):
             self._reply(
                 connection, request, Failure(request.id, Code.E_BUSY, "this port does not accept bulk submissions")
@@ -358,11 +353,11 @@ class ClientServer:
             self._reply(connection, request, reply)
         connection.slots.release()
 
-    def _is_taken(self, connection: _Connection, session: Session, request: "Request") -> bool:
+    def _is_taken(self, connection: _Connection, session: Session, request: Any) -> bool:
         if self._taker is None:
             return False
 
-        def decided(reply: "Reply | Rejected") -> None:
+        def decided(reply: Record | Rejected) -> None:
             if not isinstance(reply, Outcomes) or reply.is_last:
                 connection.slots.release()
             self._reply(connection, request, self._refusal(request, reply) if isinstance(reply, Rejected) else reply)
@@ -374,10 +369,8 @@ class ClientServer:
             self._reply(connection, request, self._failure(request, error))
             return True
 
-    async def _feed(self, connection: _Connection, session: Session, request: "Subscribe") -> None:
+    async def _feed(self, connection: _Connection, session: Session, request: Any) -> None:
         """Serve a subscription. Each reply is built only when the last is nearly read, so that none pile up."""
-        from p2pledger.network.feed_api import FeedReply
-
         feeder = self._feeder
         if feeder is None or connection.feeds >= self.settings.feeds_max:
             limit = self.settings.feeds_max if feeder else 0
@@ -388,10 +381,11 @@ class ClientServer:
         place = request.start
         while True:
             reply = await self._reply_or_failure(request, partial(feeder, session, request, place))
-            if isinstance(reply, FeedReply):
-                place = reply.next
+            following = self._dialect.next_place(reply)
+            if following is not None:
+                place = following
             self._reply(connection, request, reply)
-            if not isinstance(reply, FeedReply) and reply is not PROBE:
+            if following is None and reply is not PROBE:
                 break
             if not await self._is_read(connection):
                 self._end_slow(connection, request, place)
@@ -404,7 +398,7 @@ class ClientServer:
             return True
         return False
 
-    def _end_slow(self, connection: _Connection, request: "Subscribe", place: "Cursor") -> None:
+    def _end_slow(self, connection: _Connection, request: Any, place: Any) -> None:
         """End the session of a subscriber that is too slow. It knows where to resume even if it misses this reply."""
         self.counters.slow_readers += 1
         waited = f"{self.settings.feed_slow_s:g} s"
@@ -457,12 +451,6 @@ class ClientServer:
         self.counters.bytes_out += len(frame)
         if not connection.outbox.push(frame) and not connection.scope.cancel_called:
             connection.outbox.give_up()
-
-
-def _health_dialect() -> Dialect:
-    from p2pledger.network.api import NODE
-
-    return NODE
 
 
 def _halves(reply: Outcomes) -> tuple[Outcomes, Outcomes]:

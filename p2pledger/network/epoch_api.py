@@ -1,4 +1,4 @@
-"""Client protocol: fetch the epoch change proofs, which show who the later validators are. See `api`."""
+"""Client protocol: fetch the epoch change proofs, which show who the later validators are. See `ledger_api`."""
 
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.primitives.codec import Record

@@ -1,6 +1,6 @@
 """The part of the client protocol that every node speaks, whichever application it runs.
 
-It covers the handshake, transactions, receipts, blocks and state. `api` adds the health application's requests.
+It covers the handshake, transactions, receipts, blocks and state. `health_wire` adds the health application's requests.
 """
 
 from typing import Annotated, Any, TypeAlias

@@ -62,7 +62,9 @@ class Dialect:
     strangers: str
     """What to call unregistered clients in refusals."""
     subscription: type[Record] | None = None
-    """The request that starts a subscription, if the port has one."""
+    """The request that starts a subscription, if the port has one. Its field `start` says where to begin."""
+    next_place: Callable[[Record], object | None] = lambda reply: None
+    """Returns where a subscription continues after a reply, or None if the reply is not one of its pages."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Client protocol: manage a running node with its own key. See `api`."""
+"""Client protocol: manage a running node with its own key. See `ledger_api`."""
 
 from typing import Literal
 

@@ -1,4 +1,4 @@
-"""Client protocol: ask a node for its status and health, or for another member's. See `api`."""
+"""Client protocol: ask a node for its status and health, or for another member's. See `ledger_api`."""
 
 from typing import Annotated
 

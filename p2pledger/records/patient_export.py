@@ -27,7 +27,7 @@ from p2pledger.client.partial_log import available_parts
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
-from p2pledger.network.api import StateReply
+from p2pledger.health_wire.api import StateReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey, sha256

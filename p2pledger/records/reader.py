@@ -25,7 +25,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.key_release.policy import ReleaseRequest, label_of
 from p2pledger.health.records.commitments import SALT_BYTES, RecordProof, RecordRef, commit
-from p2pledger.network.api import SharesReply
+from p2pledger.health_wire.api import SharesReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable

@@ -25,7 +25,7 @@ from p2pledger.health.trials import (
     decode_study,
     decode_version,
 )
-from p2pledger.network.api import StateReply
+from p2pledger.health_wire.api import StateReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import Bytes16, ChainId, Millis

@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.vocabulary import Role, Verdict
-from p2pledger.network.api import LineNumber
+from p2pledger.health_wire.api import LineNumber
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Signature
 

@@ -1,7 +1,7 @@
 """The requests and replies of the vault service. Each connection has one request in flight at a time.
 
 Readers fetch the records of an allowed access. Custodians store replicas with each other, and can access only their
-own. As at a node, many people can share one connection (`network.api.InNameOf`).
+own. As at a node, many people can share one connection (`health_wire.api.InNameOf`).
 """
 
 from typing import Annotated, TypeAlias
@@ -9,7 +9,7 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.network.api import InNameOf
+from p2pledger.health_wire.api import InNameOf
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32

@@ -15,8 +15,8 @@ from p2pledger.consensus.journal import JournalRecord
 from p2pledger.engine.messages import PeerMessage, parse_message
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.health.registry import AnyOperation, decode_event, decode_operations
-from p2pledger.network import api
-from p2pledger.network.api import NODE
+from p2pledger.health_wire import api
+from p2pledger.health_wire.api import NODE
 from p2pledger.network.certificates import check_certificate, make_certificate
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.link import PeerHello, check_hello

@@ -8,9 +8,8 @@ import pytest
 import trio
 
 from p2pledger.client.links import Links, Node
-from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX
-from p2pledger.network.api import NODE as DIALECT
-from p2pledger.network.api import (
+from p2pledger.health_wire.api import NODE as DIALECT
+from p2pledger.health_wire.api import (
     AccountReply,
     Challenge,
     GetAccount,
@@ -21,10 +20,11 @@ from p2pledger.network.api import (
     Reply,
     SubmitMany,
 )
+from p2pledger.health_wire.feed_api import Subscribe
+from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX
 from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.connection import AccountMultiplexer
-from p2pledger.network.feed_api import Subscribe
 from p2pledger.primitives.codec import Record, Shape, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Rejected, Unavailable

@@ -10,8 +10,9 @@ import trio
 import trio.testing
 
 from p2pledger.chain.receipt import executed
-from p2pledger.network import authentication
-from p2pledger.network.api import (
+from p2pledger.client.connection import ClientConnection, connect
+from p2pledger.health_wire import api
+from p2pledger.health_wire.api import (
     Accepted,
     AccountReply,
     AwaitReceipt,
@@ -30,8 +31,9 @@ from p2pledger.network.api import (
     SubmitMany,
     Welcome,
 )
+from p2pledger.network import authentication
 from p2pledger.network.budget import Rates
-from p2pledger.network.clients import ClientConnection, ClientServer, ClientSettings, Decided, Session, Taker, connect
+from p2pledger.network.clients import ClientServer, ClientSettings, Decided, Session, Taker
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.pending_connections import receive_first
 from p2pledger.network.tls import TlsStream, pinning_client_context
@@ -90,6 +92,7 @@ async def serving(
         role_of,
         taker=taker,
         settings=settings or ClientSettings(),
+        dialect=api.NODE,
     )
     async with trio.open_nursery() as nursery:
         port = await nursery.start(server.serve, HOST, 0)

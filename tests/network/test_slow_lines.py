@@ -6,7 +6,8 @@ from random import Random
 import pytest
 import trio
 
-from p2pledger.network.api import ConsentsReply, GetConsents, Reply, Request
+from p2pledger.health_wire import api
+from p2pledger.health_wire.api import ConsentsReply, GetConsents, Reply, Request
 from p2pledger.network.clients import ClientServer, ClientSettings, Session
 from p2pledger.network.connection import authenticated
 from p2pledger.network.frame import encode_frame
@@ -33,7 +34,14 @@ def with_client(story: Callable[[ClientServer, trio.abc.Stream], Awaitable[None]
         network = MemoryNetwork(Random(1), lambda *frame: None)
         transport = MemoryTransport(network, "node", NODE.node)
         server = ClientServer(
-            NODE.key, NODE.certificate, CHAIN, large, lambda _: "patient", settings=SETTINGS, transport=transport
+            NODE.key,
+            NODE.certificate,
+            CHAIN,
+            large,
+            lambda _: "patient",
+            settings=SETTINGS,
+            transport=transport,
+            dialect=api.NODE,
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(network.deliver)

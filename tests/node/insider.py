@@ -8,11 +8,11 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.chain.block import Header
+from p2pledger.client.connection import connect
 from p2pledger.consensus.messages import Certificate, Message, Signed, statement
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, parse_message
-from p2pledger.network.api import BlockReply, GetBlock, GetStatus, StatusReply
-from p2pledger.network.connection import connect
+from p2pledger.health_wire.api import BlockReply, GetBlock, GetStatus, StatusReply
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.link import LinkSettings, exchange_hellos
 from p2pledger.network.tls import peer_contexts

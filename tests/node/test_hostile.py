@@ -17,6 +17,7 @@ from p2pledger.chain.batch import Batch, seal
 from p2pledger.chain.block import Header
 from p2pledger.chain.statement import Claim
 from p2pledger.chain.transaction import Envelope, sign
+from p2pledger.client.connection import connect
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.consensus.messages import Certificate, Prepare, PrePrepare, ViewChange
 from p2pledger.demo.cluster import Cluster
@@ -34,8 +35,7 @@ from p2pledger.engine.messages import (
     Transfer,
 )
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.network.api import Outcomes, SubmitMany
-from p2pledger.network.connection import connect
+from p2pledger.health_wire.api import Outcomes, SubmitMany
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.link import encode_hello
 from p2pledger.network.pending_connections import receive_first

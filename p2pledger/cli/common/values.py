@@ -10,7 +10,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.health.records.commitments import RecordRef
-    from p2pledger.network.feed_api import Cursor
+    from p2pledger.health_wire.feed_api import Cursor
     from p2pledger.wallet.consents import Compartment
 
 _REF = re.compile(r"([0-9a-fA-F]{32})/([0-9]{1,9})")
@@ -117,7 +117,7 @@ class CursorValue(click.ParamType["Cursor"]):
     name = "place"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> "Cursor":
-        from p2pledger.network.feed_api import Cursor
+        from p2pledger.health_wire.feed_api import Cursor
         from p2pledger.primitives.ids import Height
 
         if isinstance(value, Cursor):

@@ -12,7 +12,7 @@ from p2pledger.custodian.service.foresight import foresee
 from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.network.dry_run_api import FORESEE_MAX
+from p2pledger.health_wire.dry_run_api import FORESEE_MAX
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput

@@ -14,7 +14,7 @@ from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import Restrict
-from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
+from p2pledger.health_wire.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.primitives.ids import Bytes16
 
 RETRY_S = 60.0

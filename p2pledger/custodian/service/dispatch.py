@@ -41,8 +41,8 @@ from p2pledger.health.consent import older_form
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
-from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
-from p2pledger.network.dry_run_api import CheckPolicies
+from p2pledger.health_wire.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
+from p2pledger.health_wire.dry_run_api import CheckPolicies
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import Code, Rejected

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.network.dry_run_api import FORESEE_MAX, CheckPolicies, Foresee, Foreseen, ForeseeReply, PoliciesReply
+from p2pledger.health_wire.dry_run_api import FORESEE_MAX, CheckPolicies, Foresee, Foreseen, ForeseeReply, PoliciesReply
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 

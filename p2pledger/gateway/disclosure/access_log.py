@@ -8,7 +8,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import VerifiedLog, check_log_reply, proven_page
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.health.access.log import EMPTY
-from p2pledger.network.api import GetLog, LogReply
+from p2pledger.health_wire.api import GetLog, LogReply
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
 

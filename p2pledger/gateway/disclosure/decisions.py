@@ -32,8 +32,8 @@ from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
+from p2pledger.health_wire.api import AccountReply, GetAccount
 from p2pledger.http.errors import RequestError
-from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import ChainId, Nonce
 from p2pledger.wallet.consents import decision_of

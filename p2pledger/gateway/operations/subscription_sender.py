@@ -20,10 +20,10 @@ from p2pledger.gateway.operations.subscription_store import EndpointCheck, Subsc
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.sources.ledger import authorised_pid
+from p2pledger.health_wire.api import ConsentsReply, GetConsents, GetLog, LogReply
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
-from p2pledger.network.api import ConsentsReply, GetConsents, GetLog, LogReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16

@@ -15,7 +15,7 @@ from cachetools import LRUCache
 from p2pledger.custodian.client import CustodianClient, DescribedChart
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed.catalogue import Outage
-from p2pledger.network.dry_run_api import PolicyCheck
+from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.vault.custodian_wire import HandleKind

@@ -23,7 +23,7 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.forecast import Case, Forecast
-from p2pledger.network.dry_run_api import PolicyCheck
+from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.policies.forecast import Case
+from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.http.errors import RequestError
-from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, PeerFault, Unavailable
 from p2pledger.primitives.ids import AccountKey
 

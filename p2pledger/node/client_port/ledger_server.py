@@ -31,7 +31,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Nonce
 from p2pledger.state import tree
 
 if TYPE_CHECKING:
-    from p2pledger.network.api import Reply, Request
+    from p2pledger.health_wire.api import Reply, Request
 
 _UPGRADE_HEADERS_MAX = 2 * limits.WINDOW_MAX
 """An epoch ends this many blocks after the transaction that adopts the next one, at the latest (P17)."""

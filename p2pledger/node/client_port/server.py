@@ -12,7 +12,7 @@ from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.deployed import readers
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import (
+from p2pledger.health_wire import (
     api,
     bulk_read_api,
     contract_api,
@@ -23,8 +23,8 @@ from p2pledger.network import (
     patient_api,
     share_api,
 )
+from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.clients import Session
-from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.node.client_port.appointments import appointments
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler

@@ -25,7 +25,7 @@ from p2pledger.health.key_release.deposit_keeper import DepositEffect, DepositKe
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.records import batches
 from p2pledger.health.threshold_key.key_keeper import STEP_MS, LogKeeperEvent, Send
-from p2pledger.network import api
+from p2pledger.health_wire import api
 from p2pledger.network.clients import Session
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.keys.share_release import ACCESS_WAIT_S, room

@@ -30,7 +30,7 @@ from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
-from p2pledger.network import api, dry_run_api, share_api
+from p2pledger.health_wire import api, dry_run_api, share_api
 from p2pledger.network.clients import Session
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives import limits

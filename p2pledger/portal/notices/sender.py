@@ -26,8 +26,8 @@ from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryOffered
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.identity.recovery import RecoveryStarted
+from p2pledger.health_wire.feed_api import Cursor
 from p2pledger.moved import names_of
-from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook, Addressee
 from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.messages import Letterhead

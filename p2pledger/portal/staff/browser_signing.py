@@ -13,7 +13,7 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.network.api import Hello
+from p2pledger.health_wire.api import Hello
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import Confirmations

@@ -33,8 +33,8 @@ from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health_wire.api import Hello
 from p2pledger.moved import names_of
-from p2pledger.network.api import Hello
 from p2pledger.portal.gateway_client import CANNOT_COSIGN
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
 from p2pledger.portal.staff.confirmation_rows import Confirmation

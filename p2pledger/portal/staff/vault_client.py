@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
+from p2pledger.health_wire.api import Hello, InNameOf
 from p2pledger.moved import names_of
-from p2pledger.network.api import Hello, InNameOf
 from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
 from p2pledger.network.transport import TLS_TO_VAULTS

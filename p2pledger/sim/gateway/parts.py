@@ -28,10 +28,10 @@ from p2pledger.gateway.stores import Stores
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
+from p2pledger.health_wire.api import GetLog, LogReply
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
-from p2pledger.network.api import GetLog, LogReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.sim.checker import InvariantBroken

@@ -16,10 +16,10 @@ from p2pledger.health import queries
 from p2pledger.health.access import contracts as accesses
 from p2pledger.health.key_release import policy
 from p2pledger.health.threshold_key import key_duties
-from p2pledger.network.api import GetCondition, GetShares, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health_wire.api import NODE, GetCondition, GetShares, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply, JudgeAccess
+from p2pledger.health_wire.lease_api import LeaseQuery
 from p2pledger.network.clients import ClientServer, Decided, Session
-from p2pledger.network.dry_run_api import Foresee, Foreseen, ForeseeReply, JudgeAccess
-from p2pledger.network.lease_api import LeaseQuery
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
@@ -168,6 +168,7 @@ async def start_nodes(nursery: trio.Nursery, chain: Chain, *, with_threshold_key
             lambda account: queries.role_of(account, chain.state),
             taker=one.take,
             feeder=one.next_page,
+            dialect=NODE,
         )
         await nursery.start(server.serve, HOST, port)
     return [Node(HOST, port, home.card.node) for home, port in zip(chain.homes, NODE_PORTS, strict=True)]

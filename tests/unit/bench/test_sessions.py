@@ -7,7 +7,7 @@ import trio.testing
 from bench.load_plan import PlanItem, SessionPlan, TimingLog
 from bench.sessions import LedgerSession
 from p2pledger.execution.windows import EMPTY, WINDOW
-from p2pledger.network.api import SubmitMany
+from p2pledger.health_wire.api import SubmitMany
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

@@ -17,7 +17,7 @@ from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.custodian.service.database import tables_beside
 from p2pledger.health import state_keys
-from p2pledger.network.api import GetState
+from p2pledger.health_wire.api import GetState
 from p2pledger.node.home.home import Home
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, owner_of
 from p2pledger.records.vault import Vault

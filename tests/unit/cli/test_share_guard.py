@@ -13,7 +13,7 @@ from p2pledger.custodian.share_checks import judge_shares
 from p2pledger.execution.proposals import SeatsChange
 from p2pledger.health.key_release.lost_shares import LostShares
 from p2pledger.health.key_release.share_census import ShareCount
-from p2pledger.network.share_api import ShareCountsReply
+from p2pledger.health_wire.share_api import ShareCountsReply
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.rules import KNOWN
 from tests.unit.cli.town import NAMES, run, said, town_in

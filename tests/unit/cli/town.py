@@ -20,7 +20,8 @@ from p2pledger.engine.diagnosis import ValidatorHealth
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.health import queries
-from p2pledger.network.api import (
+from p2pledger.health_wire.api import (
+    NODE,
     BlockReply,
     ConditionReply,
     GetBlock,
@@ -199,6 +200,7 @@ def served(chain: HomesChain, home: Home) -> Iterator[int]:
         node.answer,
         lambda account: queries.role_of(account, chain.state),
         feeder=node.next_page,
+        dialect=NODE,
     )
     ready, place = threading.Event(), {}
 

@@ -18,7 +18,8 @@ from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.health import queries, state_keys
 from p2pledger.health.consent.proxy_consents import as_seen_by
 from p2pledger.health.records import integrity
-from p2pledger.network.api import (
+from p2pledger.health_wire.api import (
+    NODE,
     Accepted,
     AccountReply,
     AlertsReply,
@@ -54,12 +55,12 @@ from p2pledger.network.api import (
     Submit,
     SubmitMany,
 )
+from p2pledger.health_wire.dry_run_api import CheckPolicies
+from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.health_wire.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Decided, Session
-from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
-from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
-from p2pledger.network.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.network.status_api import ValidatorStatus
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
@@ -297,6 +298,7 @@ async def client_of(
                 lambda account: queries.role_of(account, chain.state),
                 taker=node.take,
                 feeder=node.next_page,
+                dialect=NODE,
             )
             port = await nursery.start(server.serve, "127.0.0.1", 0)
             places.append(Node("127.0.0.1", port, server.node))

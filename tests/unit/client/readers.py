@@ -16,10 +16,10 @@ from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.health.threshold_key import key_duties
-from p2pledger.network.api import GetShares, GetState, JudgeReply, Reply, Request, SharesReply
+from p2pledger.health_wire.api import NODE, GetShares, GetState, JudgeReply, Reply, Request, SharesReply
+from p2pledger.health_wire.dry_run_api import JudgeAccess
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
-from p2pledger.network.dry_run_api import JudgeAccess
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.chart_index import ChartIndex
@@ -161,6 +161,7 @@ class Ward:
                     lambda account: queries.role_of(account, chain.state),
                     taker=node.take,
                     feeder=node.next_page,
+                    dialect=NODE,
                 )
                 places.append(Node("127.0.0.1", await nursery.start(server.serve, "127.0.0.1", 0), server.node))
             async with open_ledger(chain.founding, places, account, patience, lambda: chain.now_ms / 1000) as client:

@@ -10,7 +10,7 @@ from p2pledger.client import fresh
 from p2pledger.client.fresh import Stale, fresh_checkpoint, fresh_state, lasting_state
 from p2pledger.engine.diagnosis import Check, Problem, ProblemKind
 from p2pledger.health import state_keys
-from p2pledger.network.api import ConditionReply, CurrentReply, GetCondition, GetCurrent, GetState, GetStatus
+from p2pledger.health_wire.api import ConditionReply, CurrentReply, GetCondition, GetCurrent, GetState, GetStatus
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of, status_of
 from tests.unit.execution.ledger import id16

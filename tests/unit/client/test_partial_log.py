@@ -10,8 +10,8 @@ from p2pledger import __version__
 from p2pledger.client.export import chain_in, verify_export, verify_partial_export
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.health.access.log import decode_line
-from p2pledger.network.api import GetLog
-from p2pledger.network.lines_api import GetHeldLines, GetLineStatus, HeldLinesReply, LineStatusReply, NodeLines
+from p2pledger.health_wire.api import GetLog
+from p2pledger.health_wire.lines_api import GetHeldLines, GetLineStatus, HeldLinesReply, LineStatusReply, NodeLines
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError, Unavailable

@@ -10,7 +10,7 @@ from p2pledger.client import receipts
 from p2pledger.client.links import Node
 from p2pledger.client.receipts import proven_receipt
 from p2pledger.health.consent.contracts import ConsentRevoke
-from p2pledger.network.api import Accepted, AwaitReceipt, Failure, ReceiptReply
+from p2pledger.health_wire.api import NODE, Accepted, AwaitReceipt, Failure, ReceiptReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer
 from p2pledger.primitives.crypto import SigningKey
@@ -39,7 +39,9 @@ async def ports(chain, *nodes):
         found = []
         for number, node in enumerate(nodes):
             own: SigningKey = key(f"port {number}")
-            server = ClientServer(own, make_certificate(own), chain.chain, node.answer, lambda _: "stranger")
+            server = ClientServer(
+                own, make_certificate(own), chain.chain, node.answer, lambda _: "stranger", dialect=NODE
+            )
             found.append(Node("127.0.0.1", await nursery.start(server.serve, "127.0.0.1", 0), NodeId(own.public)))
         yield found
         nursery.cancel_scope.cancel()

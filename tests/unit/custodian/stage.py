@@ -14,10 +14,10 @@ from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseRequest
-from p2pledger.network.api import Reply, Request
+from p2pledger.health_wire.api import Reply, Request
+from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
-from p2pledger.network.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, NodeId

@@ -10,8 +10,8 @@ from p2pledger.custodian.service.consent_lookup import RETRY_S, ConsentLookup
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import queries
 from p2pledger.health.enrolment.decisions import consents_of
-from p2pledger.network.api import ConsentsReply, CurrentReply, GetConsents, GetCurrent, Question, Reply
-from p2pledger.network.patient_api import GetMergedConsents
+from p2pledger.health_wire.api import ConsentsReply, CurrentReply, GetConsents, GetCurrent, Question, Reply
+from p2pledger.health_wire.patient_api import GetMergedConsents
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from p2pledger.custodian.ingest.commit import commit_kept
-from p2pledger.network.api import ConsentsReply, GetAccount, GetConsents
+from p2pledger.health_wire.api import ConsentsReply, GetAccount, GetConsents
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.custodian_wire import TakenRecord
 from p2pledger.vault.replicas import Replicas

@@ -37,11 +37,11 @@ from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
+from p2pledger.health_wire.api import NODE, GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health_wire.dry_run_api import JudgeAccess
+from p2pledger.health_wire.lease_api import LeaseQuery
 from p2pledger.http.client import client
-from p2pledger.network.api import GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
 from p2pledger.network.clients import ClientServer, Decided, Session
-from p2pledger.network.dry_run_api import JudgeAccess
-from p2pledger.network.lease_api import LeaseQuery
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
@@ -401,6 +401,7 @@ def _port_of(home: Home, chain: HomesChain, node: StoppableNode) -> ClientServer
         lambda account: queries.role_of(account, chain.state),
         taker=node.take,
         feeder=node.next_page,
+        dialect=NODE,
     )
 
 

@@ -12,8 +12,8 @@ from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Even
 
 from p2pledger.client.links import Node
 from p2pledger.demo.gateway import served
+from p2pledger.health_wire.api import AccountReply, Challenge, GetAccount, Reply, Welcome
 from p2pledger.http.websocket import BUSY, NO_FRAME, NODE_UNREACHABLE, UNKNOWN_NODE, BrowserRelay, RelayLimits
-from p2pledger.network.api import AccountReply, Challenge, GetAccount, Reply, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag
 from p2pledger.primitives.codec import Record, Shape, decode, encode

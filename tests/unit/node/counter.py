@@ -25,7 +25,7 @@ from p2pledger.engine.events import (
 )
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import LedgerStore
-from p2pledger.network import api
+from p2pledger.health_wire import api
 from p2pledger.network.clients import Session
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server

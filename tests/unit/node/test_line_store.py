@@ -14,8 +14,8 @@ from p2pledger.client.verify import check_line, check_log_reply
 from p2pledger.engine.lines.packing import PACK_AFTER_MS
 from p2pledger.engine.lines.store import PACK, SHARED
 from p2pledger.health import state_keys
-from p2pledger.network import api
-from p2pledger.network.bulk_read_api import GetValues
+from p2pledger.health_wire import api
+from p2pledger.health_wire.bulk_read_api import GetValues
 from p2pledger.network.clients import Session
 from p2pledger.node.chain_recovery import new_chain, state_handover
 from p2pledger.node.chain_recovery.closing_statement import close

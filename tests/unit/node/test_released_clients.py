@@ -20,14 +20,16 @@ from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.key_release import release_log
 from p2pledger.health.registry import decode_event
-from p2pledger.network import api, connection
-from p2pledger.network.bulk_read_api import GetAffairs
+from p2pledger.health_wire import api
+from p2pledger.health_wire.api import NODE
+from p2pledger.health_wire.bulk_read_api import GetAffairs
+from p2pledger.health_wire.feed_api import Cursor, Subscribe
+from p2pledger.health_wire.patient_api import GetMergedConsents
+from p2pledger.network import connection
 from p2pledger.network.client_version import ClientProgram
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.network.epoch_api import GetPassages
-from p2pledger.network.feed_api import Cursor, Subscribe
 from p2pledger.network.fork import PROBE, Fork
-from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.released_clients import CHART_S
 from p2pledger.node.client_port.server import Server
 from p2pledger.node.home.home import Home
@@ -62,7 +64,7 @@ class Served:
     async def client(self) -> AsyncIterator[LedgerClient]:
         home, server = self.home, self.server
         port = ClientServer(
-            home.keys.node, home.card.certificate, self.chain.id, server.released.answer, server.role_of
+            home.keys.node, home.card.certificate, self.chain.id, server.released.answer, server.role_of, dialect=NODE
         )
         async with trio.open_nursery() as nursery:
             node = Node("127.0.0.1", await nursery.start(port.serve, "127.0.0.1", 0), home.node)

@@ -9,9 +9,9 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.engine.ports import StateFlush
 from p2pledger.health import state_keys
-from p2pledger.network import api
+from p2pledger.health_wire import api
+from p2pledger.health_wire.feed_api import Cursor, Subscribe
 from p2pledger.network.clients import Session
-from p2pledger.network.feed_api import Cursor, Subscribe
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey

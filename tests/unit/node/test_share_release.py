@@ -20,10 +20,10 @@ from p2pledger.health.key_release.deposits import DepositTable, newest_table
 from p2pledger.health.key_release.policy import ReleaseEntry, ReleaseRequest
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.threshold_key.contracts import ActiveKey, newest_key
-from p2pledger.network import api
+from p2pledger.health_wire import api
+from p2pledger.health_wire.dry_run_api import Foresee, JudgeAccess
+from p2pledger.health_wire.share_api import ProbeShare
 from p2pledger.network.clients import Session
-from p2pledger.network.dry_run_api import Foresee, JudgeAccess
-from p2pledger.network.share_api import ProbeShare
 from p2pledger.node.keys import share_release
 from p2pledger.node.keys.share_release import ShareReleaseHandler, is_current
 from p2pledger.node.monitoring.metrics import make_metrics

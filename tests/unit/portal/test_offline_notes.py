@@ -12,7 +12,7 @@ from p2pledger.custodian.emergency.store import CAPSULES
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.health.access.emergency import OfflineOpening, sign_opening
 from p2pledger.health.key_release import policy
-from p2pledger.network.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.portal.staff import sessions
 from p2pledger.portal.staff.search_log import SearchLog, StaffSearch
 from p2pledger.primitives.codec import encode

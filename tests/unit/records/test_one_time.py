@@ -18,7 +18,7 @@ from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.key_release import deposit_check, policy
 from p2pledger.health.key_release.deposits import DepositAck, bits_of
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseClock
-from p2pledger.network.api import Deposit, DepositReply, GetShares, Reply, Request, SharesReply
+from p2pledger.health_wire.api import Deposit, DepositReply, GetShares, Reply, Request, SharesReply
 from p2pledger.network.clients import Session
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode

@@ -14,7 +14,7 @@ from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import alerts_of, decode_alert
-from p2pledger.network.api import SharesReply
+from p2pledger.health_wire.api import SharesReply
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected, Unavailable
 from p2pledger.records import reader as reading
 from p2pledger.records.chart_index import ChartIndex

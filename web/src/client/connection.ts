@@ -1,4 +1,4 @@
-/** A session with one node that carries many requests at once, and subscriptions (p2pledger/network/connection.py). */
+/** A session with one node that carries many requests at once, and subscriptions (p2pledger/client/connection.py). */
 
 import { type Bytes, concat } from '../core/bytes'
 import { type Value, pack, unpack } from '../core/codec'

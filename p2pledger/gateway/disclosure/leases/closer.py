@@ -25,7 +25,7 @@ from p2pledger.gateway.disclosure.leases.keeper import RETRY_S, LeaseKeeper
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.stores import Stores
 from p2pledger.health.access.leases import LeaseClose
-from p2pledger.network.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
+from p2pledger.health_wire.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.store.errors import LockBusy
 from p2pledger.store.store import Store

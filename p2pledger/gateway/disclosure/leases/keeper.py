@@ -11,8 +11,8 @@ import trio
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
-from p2pledger.network.api import AccountReply, GetAccount
-from p2pledger.network.lease_api import WATCHED_MAX, LeasesChanged, WatchLeases
+from p2pledger.health_wire.api import AccountReply, GetAccount
+from p2pledger.health_wire.lease_api import WATCHED_MAX, LeasesChanged, WatchLeases
 
 RETRY_S = 5.0
 _WAIT_SHARE = 0.7

@@ -25,8 +25,8 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health_wire.lease_api import WATCHED_MAX
 from p2pledger.http.errors import RequestError
-from p2pledger.network.lease_api import WATCHED_MAX
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.chart_index import ChartIndex
 

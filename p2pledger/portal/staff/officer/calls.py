@@ -14,8 +14,8 @@ from p2pledger.custodian.daemon import replica_holder_names
 from p2pledger.custodian.erasure_versions import ErasurePlans
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.health.vocabulary import ErasureBasis, Verdict
+from p2pledger.health_wire.api import LineNumber
 from p2pledger.i18n import Language
-from p2pledger.network.api import LineNumber
 from p2pledger.node.home.home import Home
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.devices import StaffDevices

@@ -7,7 +7,7 @@ import { decodeAccessRequest, type AccessRequest } from './access'
 import { decodeRecordOrigin, type RecordOrigin } from './summary'
 import { decodeRecordRef, type RecordRef } from './vault'
 
-/** `p2pledger.network.patient_api.Appointment` */
+/** `p2pledger.health_wire.patient_api.Appointment` */
 export interface Appointment {
   pid: Bytes
   custodian: Bytes
@@ -25,7 +25,7 @@ export const decodeAppointment = record<Appointment>({
   isLimited: boolean,
 })
 
-/** `p2pledger.network.patient_api.AppointmentsReply` */
+/** `p2pledger.health_wire.patient_api.AppointmentsReply` */
 export interface AppointmentsReply {
   tag: 153
   id: number
@@ -38,7 +38,7 @@ export const decodeAppointmentsReply = tagged<AppointmentsReply>(153, {
   rest: nullable(bytes16),
 })
 
-/** `p2pledger.network.patient_api.IdentityState` */
+/** `p2pledger.health_wire.patient_api.IdentityState` */
 export interface IdentityState {
   pid: Bytes
   status: Bytes | null
@@ -52,7 +52,7 @@ export const decodeIdentityState = record<IdentityState>({
   conditions: nullable(bytes),
 })
 
-/** `p2pledger.network.patient_api.MergedConsentsReply` */
+/** `p2pledger.health_wire.patient_api.MergedConsentsReply` */
 export interface MergedConsentsReply {
   tag: 87
   id: number
@@ -69,7 +69,7 @@ export const decodeMergedConsentsReply = tagged<MergedConsentsReply>(87, {
   outageRule: nullable(oneOf('deny', 'journal')),
 })
 
-/** `p2pledger.network.patient_api.ConsentStateReply` */
+/** `p2pledger.health_wire.patient_api.ConsentStateReply` */
 export interface ConsentStateReply {
   tag: 151
   id: number

@@ -84,7 +84,7 @@ export const decodeContractChanged = tagged<ContractChanged>(112, {
   status: oneOf('active', 'closed', 'retired'),
 })
 
-/** `p2pledger.network.contract_api.RowsReply` */
+/** `p2pledger.health_wire.contract_api.RowsReply` */
 export interface RowsReply {
   tag: 191
   id: number
@@ -103,7 +103,7 @@ export const decodeRowsReply = tagged<RowsReply>(191, {
   next: nullable(bytes),
 })
 
-/** `p2pledger.network.feed_api.FeedItem` */
+/** `p2pledger.health_wire.feed_api.FeedItem` */
 export interface FeedItem {
   executed: Executed
   isWhole: boolean
@@ -115,7 +115,7 @@ export const decodeFeedItem = record<FeedItem>({
   proof: decodeReceiptProof,
 })
 
-/** `p2pledger.network.feed_api.Cursor` */
+/** `p2pledger.health_wire.feed_api.Cursor` */
 export interface Cursor {
   height: number
   index: number
@@ -125,7 +125,7 @@ export const decodeCursor = record<Cursor>({
   index: integer,
 })
 
-/** `p2pledger.network.feed_api.FeedReply` */
+/** `p2pledger.health_wire.feed_api.FeedReply` */
 export interface FeedReply {
   tag: 52
   id: number

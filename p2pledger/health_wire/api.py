@@ -1,6 +1,6 @@
 """The client protocol: the requests that a node's client port accepts, and its replies.
 
-Every request has an id, which its reply repeats. `ledger_api` defines the messages that do not depend on the
+Every request has an id, which its reply repeats. `network.ledger_api` defines the messages that do not depend on the
 health application, and the other `*_api` modules define further requests by topic.
 """
 
@@ -14,14 +14,25 @@ from msgspec import Meta
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health_wire.bulk_read_api import AffairsQuery, ValuesReply
+from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply
+from p2pledger.health_wire.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
+from p2pledger.health_wire.feed_api import FeedReply, Subscribe
+from p2pledger.health_wire.lease_api import LeaseQuery, LeasesChanged, LeasesReply
+from p2pledger.health_wire.lines_api import LineAnswer, LineQuery
+from p2pledger.health_wire.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
+from p2pledger.health_wire.patient_api import (
+    AppointmentsReply,
+    ConsentStateReply,
+    GetAppointments,
+    GetConsentState,
+    GetMergedConsents,
+    MergedConsentsReply,
+)
+from p2pledger.health_wire.share_api import CountShares, ProbeShare, ShareCountsReply
 from p2pledger.moved import names_of
 from p2pledger.network import ledger_api
-from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
-from p2pledger.network.contract_api import FollowContract, GetRows, RowsReply
-from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
-from p2pledger.network.feed_api import FeedReply, Subscribe
-from p2pledger.network.lease_api import LeaseQuery, LeasesChanged, LeasesReply
 from p2pledger.network.ledger_api import DETAIL_CHARS_MAX as DETAIL_CHARS_MAX
 from p2pledger.network.ledger_api import Accepted as Accepted
 from p2pledger.network.ledger_api import AccountReply as AccountReply
@@ -47,18 +58,7 @@ from p2pledger.network.ledger_api import StateReply as StateReply
 from p2pledger.network.ledger_api import Submit as Submit
 from p2pledger.network.ledger_api import SubmitMany as SubmitMany
 from p2pledger.network.ledger_api import Welcome as Welcome
-from p2pledger.network.lines_api import LineAnswer, LineQuery
-from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
-from p2pledger.network.patient_api import (
-    AppointmentsReply,
-    ConsentStateReply,
-    GetAppointments,
-    GetConsentState,
-    GetMergedConsents,
-    MergedConsentsReply,
-)
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
-from p2pledger.network.share_api import CountShares, ProbeShare, ShareCountsReply
 from p2pledger.network.status_api import (
     AddressesReply,
     ConditionReply,
@@ -394,6 +394,7 @@ NODE = replace(
     questions=Shape(Question | SubmitMany),
     failure=ledger_api.failure,
     subscription=Subscribe,
+    next_place=lambda reply: reply.next if isinstance(reply, FeedReply) else None,
 )
 """The client port of a node that runs the health application."""
 

@@ -9,8 +9,8 @@ from msgspec import Meta
 
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.health.deployed.catalogue import Identifier, Name
-from p2pledger.network.bulk_read_api import ProvenValue
-from p2pledger.network.feed_api import Subscribe
+from p2pledger.health_wire.bulk_read_api import ProvenValue
+from p2pledger.health_wire.feed_api import Subscribe
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Height
