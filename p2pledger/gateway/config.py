@@ -247,7 +247,9 @@ class LeasesSection(_Section, frozen=True):
     transaction for each read.
     """
     trust_s: Annotated[float, Meta(ge=0, le=1)] = 1.0
-    """The longest time between a revocation at your node and the last answer. 0: ask the node before every answer."""
+    """The longest time between a revocation at your node and the last answer, and for which a reader's searches share
+    label lookups. 0: ask the node before every answer, and share nothing.
+    """
 
 
 class ExportsSection(_Section, frozen=True):

@@ -48,6 +48,7 @@ from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.labels.shared_tables import SharedTables
+from p2pledger.gateway.labels.sharing import LabelSharing
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
@@ -388,7 +389,8 @@ def _overlay(
         return None
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
-    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
+    sharing = LabelSharing(parts.details.chains.stores, setup.config.leases.trust_s, limits.memory_mib * 2**20 // 16)
+    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased, sharing)
     records = OverlayReader(upstream, authoriser, limits.patients, Locator(parts.hints, "upstream"))
     routes = list[RouteGroup]()
     if setup.welcome:
@@ -396,7 +398,7 @@ def _overlay(
         guests = Guests(directory, setup.welcome)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
     locks = ConditionLocks(parts.store.locks)
-    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks), routes
+    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks, sharing), routes
 
 
 def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:

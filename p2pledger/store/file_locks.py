@@ -8,6 +8,7 @@ import fcntl
 import os
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import lru_cache
 from pathlib import Path
 
 from p2pledger.primitives.codec import encode
@@ -21,12 +22,18 @@ class FileLocks(Locks):
 
     def __init__(self, database: Path) -> None:
         super().__init__()
-        self._folder = database.with_name(f"{database.name}-locks")
+        self._folder = lock_folder(database)
 
     async def _try(self, kind: str, name: bytes) -> AbstractAsyncContextManager[None] | None:
         path = self._folder / sha256(encode((kind, name)))[:16].hex()
         descriptor = _try_lock(path)
         return None if descriptor is None else _holding(path, descriptor)
+
+
+@lru_cache(maxsize=16)
+def lock_folder(database: Path) -> Path:
+    """Return the folder with a database's locks and marks."""
+    return database.with_name(f"{database.name}-locks")
 
 
 @asynccontextmanager

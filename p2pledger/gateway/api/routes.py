@@ -231,7 +231,16 @@ class FhirApi:
             caller = replace(caller, scopes=replace(caller.scopes, asked=asked, is_listing=is_listing))
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
-        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=only_reads, cosigner=cosigner)
+        return RecordQuery(
+            caller,
+            purpose,
+            now_ms,
+            reason,
+            trail=trail,
+            may_lease=only_reads,
+            cosigner=cosigner,
+            may_share_lookups=only_reads,
+        )
 
     async def _cosigner(self, request: Request, kind: str | None, permission: Permission) -> Bearer | None:
         """Authenticate the colleague who cosigns the request, if there is one. Raises RequestError."""

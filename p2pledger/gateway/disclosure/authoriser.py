@@ -25,6 +25,7 @@ from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.labels.handles import is_plain
 from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
 from p2pledger.gateway.labels.referrers import REFERRERS
+from p2pledger.gateway.labels.sharing import LabelSharing, SharedLookups
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
@@ -58,6 +59,7 @@ class Authoriser:
     accesses: SharedAccesses
     timing: DecisionTiming = field(default_factory=DecisionTiming)
     leased: LeaseLookups | None = None
+    sharing: LabelSharing | None = None
 
     async def requester(self, query: RecordQuery) -> Requester | None:
         """Return the identity under which the chain is asked, or None for a patient. Refuse an unusable purpose.
@@ -102,13 +104,23 @@ class Authoriser:
         rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
         return await PatientChart.for_lease(self.directory, pid, kind, rules)
 
+    def shared_lookups(self, query: RecordQuery, requester: Requester, patient: str) -> SharedLookups | None:
+        """Return the label lookups that a search may share. Only a request that may use a lease has any."""
+        visit = self._visit(query, requester, patient) if query.may_share_lookups else None
+        return None if visit is None or self.sharing is None else self.sharing.for_answer(visit.key)
+
     async def predict(
-        self, chart: PatientChart, requester: Requester, patient: str, items: Sequence[ExtractedResource]
+        self,
+        chart: PatientChart,
+        requester: Requester,
+        patient: str,
+        items: Sequence[ExtractedResource],
+        shared: SharedLookups | None = None,
     ) -> Prediction:
         """Return those of a patient's records that the chain should allow."""
         withheld = set[str]()
         labeller = replace(self.labeller, upstream=self.labeller.upstream.noting(withheld))
-        prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose))
+        prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose, shared))
         # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
         if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):
             return replace(prediction, warnings=(*prediction.warnings, WITHHELD))

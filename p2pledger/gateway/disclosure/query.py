@@ -33,6 +33,8 @@ class RecordQuery:
     """Whether the request only reads. A write always gets a decision and a log entry of its own."""
     cosigner: Bearer | None = None
     """The colleague whose token came in the `Cosigner-Authorization` header."""
+    may_share_lookups: bool = False
+    """Whether labels may rest on the caller's lookups of the last second. Those that a write depends on never do."""
 
     @property
     def named_purpose(self) -> str | None:

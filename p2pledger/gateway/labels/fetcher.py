@@ -17,20 +17,27 @@ from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_exami
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
+from p2pledger.gateway.labels.found import Found, Key, Referrer, key_of, referrals
 from p2pledger.gateway.labels.referrers import REFERRERS, Filters, Searches, by_sensitive_code, narrowed
+from p2pledger.gateway.labels.sharing import SharedLookups
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import any_of
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
+from p2pledger.gateway.upstream.client import (
+    FORBIDDEN_UPSTREAM,
+    SEARCH_REFUSED,
+    TooManyRecords,
+    Upstream,
+    UpstreamResult,
+)
 from p2pledger.gateway.upstream.downloads import FileDownload
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
-Key: TypeAlias = tuple[str, str]
-"""A resource type, and an id or an identifier (`system|value`)."""
-_Found: TypeAlias = list[ExtractedResource] | Fault
+_Found: TypeAlias = Sequence[ExtractedResource] | Fault
 
 _REQUESTS_MAX = 1_000
 """The most lookups for one answer. The referrers of 5,000 observations take about half as many."""
@@ -65,13 +72,15 @@ class Fetcher:
         """With `reads_files`, a file that cannot be searched for is downloaded to learn its security labels."""
         self._upstream, self._patient, self._listed_max = upstream, patient, listed_max
         self._reads_files = reads_files
+        self.shared: SharedLookups | None = None
+        """The same reader's recent lookups in this chart, if the answer may use them."""
         self._deadline = trio.current_time() + time_limit_s
         self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
         self._finds_identifiers = True
         """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
         self._named: dict[Key, list[ExtractedResource] | None] = {}
         """The records that were found for each id or identifier. None if the lookup has failed."""
-        self._referrers = defaultdict[Key, list[tuple[str | None, ExtractedResource]]](list)
+        self._referrers = defaultdict[Key, list[Referrer]](list)
         """The records of a type that refer to a name, each with the type that its reference gives."""
         self._unknown_referrers = set[tuple[str, Key]]()
         """Each type that could not be searched for references to a record, with that record."""
@@ -104,8 +113,11 @@ class Fetcher:
             for some in (wanted.names, wanted.guesses - wanted.names)
         )
         identifiers = {one for one in names | guesses if "|" in one}
-        find = partial(self._find_files, wanted.named_by) if kind == "Binary" else partial(self._find_by_id, kind)
-        lookups = [partial(find, some) for some in _batches(names - identifiers)]
+        lookups: list[Callable[[], Awaitable[None]]] = []
+        if kind == "Binary":
+            lookups += (partial(self._find_files, wanted.named_by, some) for some in _batches(names - identifiers))
+        elif keys := {(kind, one) for one in names - identifiers}:
+            lookups.append(partial(self._find_records, kind, keys))
         lookups += (partial(self._find_in_chart, kind, "identifier", some) for some in _batches(identifiers))
         lookups += (partial(self._find_in_chart, kind, "_id", some) for some in _batches(guesses - identifiers))
         await _run_concurrently(lookups)
@@ -113,6 +125,19 @@ class Fetcher:
             self._named.update({(kind, one): [] for one in guesses if self._named[kind, one] is None})
 
     # The targets of references
+
+    async def _find_records(self, kind: str, keys: set[Key]) -> None:
+        """Find records by id. Only those that exist are shared, so a missing one is looked for every time."""
+
+        async def fetch(missing: set[Key]) -> list[ExtractedResource]:
+            batches = _batches(name for _, name in missing)
+            await _run_concurrently([partial(self._find_by_id, kind, some) for some in batches])
+            return [item for key in missing for item in self._named[key] or ()]
+
+        if self.shared is None:
+            await fetch(keys)
+        else:
+            self._named.update({key: [item] for key, item in (await self.shared.records(keys, fetch)).items()})
 
     async def _find_by_id(self, kind: str, ids: Sequence[str]) -> None:
         """Search for several records at once, and read those that the search does not return one by one."""
@@ -166,7 +191,7 @@ class Fetcher:
         found, filters = self._lists.get(kind), ((parameter, any_of(names)),)
         if kind in DIRECTORY:
             found = await self._request(partial(self._upstream.search, (kind,), filters))
-        elif not isinstance(found, list):
+        elif found is None or isinstance(found, Fault):
             found = await self._search_chart(kind, filters)
             if _is_refusal(found):
                 found = await self._list(kind, self._upstream.records_max)
@@ -187,7 +212,7 @@ class Fetcher:
         """
         short = max(self._listed_max, 2 * len(targets))
         listed = self._lists[kind] if kind in self._lists else await self._list(kind, short)
-        if isinstance(listed, list) or (kind in _OPTIONAL_REFERRERS and _is_refusal(listed)):
+        if not isinstance(listed, Fault) or (kind in _OPTIONAL_REFERRERS and _is_refusal(listed)):
             return
         by_type = defaultdict[str, list[ExtractedResource]](list)
         for item in targets:
@@ -259,32 +284,46 @@ class Fetcher:
             return self._searched[kind, filters, count_max]
         if not all(self._upstream.traits.can_search(kind, name) for name, _ in (("", ""), *filters)):
             return SEARCH_REFUSED
+        send = partial(self._send_search, kind, filters, count_max)
+        found: Found | Fault = TOO_SLOW
+        if self.shared is None:
+            found = await send()
+        else:
+            with trio.move_on_at(self._deadline):  # It may wait for another answer's search.
+                found = await self.shared.search((kind, filters, count_max), send)
+        self._searched[kind, filters, count_max] = result = found if isinstance(found, Fault) else self._keep(found)
+        return result
+
+    def _keep(self, found: Found) -> _Found:
+        for key, item in found.by_key.items():
+            if key not in self._named:
+                self._named[key] = [item]
+        for key, referrer in found.referrers:
+            self._referrers[key].append(referrer)
+        return TOO_MANY if found.is_too_long else found.items
+
+    async def _send_search(self, kind: str, filters: Filters, count_max: int | None) -> Found | Fault:
         upstream = self._upstream if count_max is None else replace(self._upstream, records_max=count_max)
 
-        async def search() -> list[ExtractedResource]:
+        async def search() -> UpstreamResult | Found:
             try:
-                return await upstream.search((kind,), [patient_filter(kind, self._patient), *filters])
+                return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
+            except TooManyRecords as failure:
+                return Found((), {}, (), may_be_shared=not failure.has_warnings, is_too_long=True)
             except RequestError as failure:
                 if failure.fault is not NOT_FOUND:
                     raise
                 if kind in values_at(await upstream.capabilities(), ["rest", "resource", "type"]):
                     raise
-                return []  # The server does not have this type.
+                return UpstreamResult([])  # The server does not have this type.
 
-        found = await self._request(search)
-        if not isinstance(found, Fault):
-            await self._index(found)
-        self._searched[kind, filters, count_max] = found
-        return found
-
-    async def _index(self, items: Sequence[ExtractedResource]) -> None:
-        """Index records by their ids and by the names that they refer to."""
-        new = [item for item in items if not item.has_derived(_referrals)]
-        found = await compute(lambda: [item.derived(_referrals) for item in items], new)
-        for item, (key, referrals) in zip(items, found, strict=True):
-            self._named.setdefault(key, [item])
-            for kind, name in referrals:
-                self._referrers[key[0], name].append((kind, item))
+        result = await self._request(search)
+        if not isinstance(result, UpstreamResult):
+            return result
+        if failures_among(result.warnings):
+            return NO_UPSTREAM
+        new = [item for item in result.items if not item.has_derived(referrals)]
+        return await compute(partial(Found.of, result.items, may_be_shared=not result.warnings), new)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | Fault:
         async with Turn(self._slots):
@@ -304,11 +343,6 @@ class Fetcher:
         return TOO_SLOW
 
 
-def key_of(item: ExtractedResource) -> Key:
-    """Return a record's type and id."""
-    return item.resource["resourceType"], str(item.resource.get("id"))
-
-
 async def compute(function: Callable[[], T], items: Collection[ExtractedResource]) -> T:
     """Return the result of a computation over records, in a thread if it would hold up other requests."""
     is_quick = sum(len(item.data) for item in items) <= _QUICK_BYTES
@@ -317,14 +351,6 @@ async def compute(function: Callable[[], T], items: Collection[ExtractedResource
 
 def _is_refusal(found: _Found | None) -> bool:
     return found is SEARCH_REFUSED or found is FORBIDDEN_UPSTREAM
-
-
-def _referrals(item: ExtractedResource) -> tuple[Key, list[tuple[str | None, str]]]:
-    """Return a record's key, and those of its references along which it may pass its labels on."""
-    references = item.derived(RecordLinks.of).references
-    return key_of(item), [
-        one for one in references if one[0] is None or item.resource_type in REFERRERS.get(one[0], ())
-    ]
 
 
 def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:

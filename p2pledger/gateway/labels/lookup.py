@@ -2,7 +2,7 @@
 
 For example, a bill is as sensitive as the diagnosis that it refers to. The rules are in `fhir.inheritance`, and `record
 ingest` applies them too; this module fetches the part of the chart that they need. That part is fetched for every
-answer, so a record is hidden as soon as the upstream server has whatever makes it sensitive. Only what follows from a
+answer, except that one reader's searches share it for up to a second (`sharing`). Beyond that, only what follows from a
 record's own bytes is kept between requests (`record_cache`).
 
 A reference that names no record passes on no label. If a lookup fails or runs out of time, the records that depend on
@@ -26,8 +26,10 @@ from p2pledger.fhir.code_tables import CodeTable, Labels, tag_labels
 from p2pledger.fhir.inheritance import Link, RecordLinks, Step, inherited, links, steps_from_referrer, steps_from_target
 from p2pledger.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.labels.fetcher import Fetcher, Key, Wanted, compute, key_of
+from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
+from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import REFERRERS, categories_of
+from p2pledger.gateway.labels.sharing import SharedLookups
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import Fault
@@ -47,6 +49,10 @@ _QUICK_RECORDS = 500
 """Labels are spread among this many records without switching to a thread."""
 _CLOCK_SKEW_S = 60.0
 """A record that was changed further in the future than this has a wrong time, and is not held back as new."""
+SETTLED_S = 60.0
+"""How long after its last change a record may be labelled with shared lookups. They would miss a report that has come
+with it. The time covers the server's transaction, and the difference between the two clocks.
+"""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _TYPE = re.compile(r"[A-Z][A-Za-z]{1,63}")
 _TARGET_TYPES: Mapping[str, tuple[str, ...]] = {
@@ -86,12 +92,17 @@ class Labeller:
         """The policy in force. Raises Unavailable if it is not known."""
         return self.policies if isinstance(self.policies, LabellingPolicy) else self.policies()
 
-    async def begin(self, patient: str, items: Sequence[ExtractedResource], purpose: str) -> "LabelLookup":
+    async def begin(
+        self, patient: str, items: Sequence[ExtractedResource], purpose: str, shared: SharedLookups | None = None
+    ) -> "LabelLookup":
         """Label a patient's records by their own content, and return the lookup that can complete these labels."""
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         observations = (item for item in items if item.resource_type == "Observation")
         upstream = self.upstream.including(code for item in observations for code in item.derived(categories_of))
         fetcher = Fetcher(upstream, patient, limit_s, self.listed_max, reads_files=self.policy.is_wide)
+        if shared is not None and self._have_settled(items):
+            fetcher.shared = shared
+            shared.add_results(items)
         lookup = LabelLookup(self, fetcher, items)
         await lookup.label_items()
         return lookup
@@ -113,10 +124,20 @@ class Labeller:
     def is_new(self, item: ExtractedResource) -> bool:
         """Return whether a record is so new that the server's searches may miss the records that came with it."""
         lag_s = self.upstream.traits.index_lag_s
-        for changed in values_at(item.resource, ["meta", "lastUpdated"]) if lag_s else ():
-            with suppress(ValueError, OverflowError):
-                return -_CLOCK_SKEW_S < self.now_s() - datetime.fromisoformat(str(changed)).timestamp() < lag_s
-        return False
+        changed_s = item.derived(_changed_s) if lag_s else None
+        return changed_s is not None and -_CLOCK_SKEW_S < self.now_s() - changed_s < lag_s
+
+    def _have_settled(self, items: Sequence[ExtractedResource]) -> bool:
+        """Return whether all these records are known to be older than any shared lookup."""
+        before_s = self.now_s() - SETTLED_S - self.upstream.traits.index_lag_s
+        return all((changed_s := one.derived(_changed_s)) is not None and changed_s < before_s for one in items)
+
+
+def _changed_s(item: ExtractedResource) -> float | None:
+    for changed in values_at(item.resource, ["meta", "lastUpdated"]):
+        with suppress(ValueError, OverflowError):
+            return datetime.fromisoformat(str(changed)).timestamp()
+    return None
 
 
 def _is_marked(item: ExtractedResource, tables: Sequence[CodeTable]) -> bool:

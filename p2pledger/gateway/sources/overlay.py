@@ -316,7 +316,8 @@ class OverlayReader:
             await self._refuse_unknown(query)
         with self.authoriser.accesses.preparing(requester, chart.pid):
             if await chart.is_open_by_policies(requester):
-                return await self.authoriser.predict(chart, requester, patient, await find(patient))
+                shared = self.authoriser.shared_lookups(query, requester, patient)
+                return await self.authoriser.predict(chart, requester, patient, await find(patient), shared)
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
         await self.authoriser.refuse_chart(query)
 

@@ -142,7 +142,7 @@ class _CollectedPages:
         # A total may be an estimate, so only one far above the limit saves the further pages.
         is_far_over = page.next_url is not None and (page.total or 0) > 2 * self.records_max
         if is_far_over or len(self._keys) > self.records_max or self._size > RESPONSE_BYTES_MAX:
-            raise RequestError(TOO_MANY)
+            raise TooManyRecords(has_warnings=any(one.warnings for _, one in self._pages))
 
     def result(self) -> UpstreamResult:
         """Return the records in the order of their categories, whichever was answered first."""
@@ -158,6 +158,14 @@ def _keyed(page: ResultPage, start: int) -> Iterable[tuple[object, ExtractedReso
     if page.search.path[-1] == "_history":
         return enumerate(page.items, start)
     return (((item.resource_type, item.resource.get("id")), item) for item in page.items)
+
+
+class TooManyRecords(RequestError):
+    """A search has more results than were allowed. A request that is short of memory has the same fault."""
+
+    def __init__(self, *, has_warnings: bool) -> None:
+        super().__init__(TOO_MANY)
+        self.has_warnings = has_warnings
 
 
 class Withheld(RequestError):

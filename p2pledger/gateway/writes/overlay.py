@@ -22,6 +22,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change, result_of
 from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.binary import NO_FILES, Files, with_files
+from p2pledger.gateway.labels.sharing import LabelSharing
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
 from p2pledger.gateway.requests import NOBODY
@@ -119,6 +120,7 @@ class OverlayWriter:
     """The gateway's public base URL."""
     settings: OverlaySection
     locks: ConditionLocks
+    sharing: LabelSharing
 
     @property
     def interface(self) -> Interface:
@@ -148,7 +150,7 @@ class OverlayWriter:
                 return Stored(plan.requests[0].identifier, plan.requests[0].match, is_new=False)
             write = plan.writes[0]
             change = await self._change(write)
-            async with query.trail.writing([change]):
+            async with query.trail.writing([change]), self.sharing.writing():
                 stored = await send_record(self.upstream, write.request, with_files(write.data, files))
                 name = change.name if stored.identifier is None else f"{request.resource_type}/{stored.identifier}"
                 change.name = _with_version(name, stored.tag)
@@ -184,7 +186,7 @@ class OverlayWriter:
         entries = [_upstream_entry(one, plan.requests[place].full_url) for place, one in plan.writes.items()]
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
         changes = [await self._change(one) for one in writes]
-        async with query.trail.writing(changes):
+        async with query.trail.writing(changes), self.sharing.writing():
             results = await send_transaction(self.upstream, [one.request for one in writes], with_files(bundle, files))
             for change, result in zip(changes, results, strict=True):
                 change.name = _with_version(result.location or change.name, result.tag)

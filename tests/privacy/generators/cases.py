@@ -10,6 +10,7 @@ from tests.privacy.generators import readers, rounds
 from tests.privacy.generators.changes import Changes
 from tests.privacy.generators.charts import ChartBuilder
 from tests.privacy.generators.documents import add_documents
+from tests.privacy.generators.label_changes import add_label_changes
 from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
 from tests.privacy.generators.script import Script
@@ -50,6 +51,8 @@ def generate(mode: str, seed: int) -> Case:
         add_lists(script)
     if mode != "at" and seed % 6 == 1:
         add_operations(script)
+    if settings.leases == "trusting":
+        add_label_changes(script)
     return Case(start, tuple(script.steps), seed)
 
 

@@ -25,6 +25,7 @@ from tests.vendors.mocks import MOCKS
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
 _ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", "Media", "MedicationRequest", "Group"}
+_LONG_AGO = "2024-06-01T00:00:00Z"
 _RECOVERY_S = 8.0
 """Enough for every client to have connected again, and for the journal to have been sent."""
 
@@ -195,7 +196,9 @@ class Installation:
 
     async def _store(self, records: Sequence[Record]) -> None:
         for record in (one for one in records if one.site in self.servers):
-            self.servers[record.site].put(self.resource(record))
+            stored = self.resource(record)
+            stored["meta"] |= {"lastUpdated": _LONG_AGO} if record.is_settled else {}
+            self.servers[record.site].put(stored)
         in_vaults = sorted((one for one in records if one.site not in self.servers), key=lambda x: (x.arrival, x.chart))
         for (_, chart), group in groupby(in_vaults, lambda one: (one.arrival, one.chart)):
             batch = list(group)

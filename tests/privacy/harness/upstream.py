@@ -113,7 +113,8 @@ class UpstreamServer:
         identifier = _id_of(sent)
         name = f"{sent['resourceType']}/{identifier}"
         version = len(self.versions.get(name, ())) + 1
-        self.put(sent | {"id": identifier, "meta": sent["meta"] | {"versionId": str(version)}})
+        meta = {name: value for name, value in sent["meta"].items() if name != "lastUpdated"}
+        self.put(sent | {"id": identifier, "meta": meta | {"versionId": str(version)}})
         location = f"{self.base}/{name}/_history/{version}"
         return {"status": "201" if version == 1 else "200", "location": location, "etag": f'W/"{version}"'}
 

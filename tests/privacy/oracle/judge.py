@@ -1,19 +1,22 @@
 """Look at a transcript with an oracle: in which states an answer may have been made, and what it was about."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import Verdict
 from tests.privacy.oracle.expectations import OPTIONAL, Needs, Oracle
-from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.state import State
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
 Property = Literal["nothing forbidden", "no difference", "nothing missing", "logged", "no memory"]
 TRUST_S = 1.0
 """How long a gateway with leases may go on after a change (docs/leases.md)."""
+SHARED_S = 1.0
+"""How long such a gateway may reuse a reader's label lookups (docs/guides/gateway-privacy.md)."""
+_NEVER_SHARES = queries.Read | queries.History | queries.Export | queries.Create | queries.Update
 STAFF_S = 61.0
 """How long it may go on after somebody has left the staff list."""
 LOCATED_S = 14 * 60.0
@@ -45,7 +48,8 @@ class Judge:
     def views(self, exchange: Exchange, *, since_change: bool = False) -> list[Oracle]:
         """Return an oracle for each state in which the gateway may have decided, the newest last.
 
-        Records count at once. Consents and merges may take the second of a lease, and the staff list a minute.
+        Records count at once, but the labels that they pass on may take the second of a shared lookup. Consents and
+        merges may take the second of a lease, and the staff list a minute.
         """
         if (exchange, since_change) not in self._views:
             now, between = exchange.state, self.transcript.states_between
@@ -57,13 +61,32 @@ class Judge:
             states.insert(
                 0, replace(states[-1], departed=between(exchange.start_s - staff_s, exchange.end_s)[0].departed)
             )
-            oracles = [self.oracle(one) for one in states]
+            stale = [replace(one, unseen=unseen) for unseen in self._unseen(exchange, now) for one in states]
+            oracles = [self.oracle(one) for one in (*stale, *states)]
             self._views[exchange, since_change] = [*dict.fromkeys(oracles[::-1])][::-1]
         return self._views[exchange, since_change]
 
+    def _unseen(self, exchange: Exchange, now: State) -> Iterator[frozenset[Record]]:
+        """Yield each set of arrivals that a search's shared lookups may have missed, if that changes any label.
+
+        The lookups are the same reader's, and are younger than a second, the last write and the gateway's start.
+        """
+        caller, settings = exchange.ask.caller, now.settings
+        may_share = settings.leases == "trusting" and not caller.is_patient and caller.purpose != "BTG"
+        if not may_share or isinstance(exchange.query, _NEVER_SHARES):
+            return
+        before = self.transcript.before(exchange)
+        since_s = max(exchange.start_s - SHARED_S, exchange.started_s, *(one.end_s for one in before if one.written))
+        own = [one.start_s for one in before if one.ask.caller.subject == caller.subject and one.end_s > since_s]
+        for earlier in self.transcript.states_between(max(since_s, min(own)), exchange.start_s) if own else ():
+            if unseen := frozenset(one for one in now.records[len(earlier.records) :] if one.site == OURS):
+                fresh, stale = self.oracle(now), self.oracle(replace(now, unseen=unseen))
+                if any(fresh.labels(one) != stale.labels(one) for one in now.current.values()):
+                    yield unseen
+
     def oracle(self, state: State) -> Oracle:
         key = (len(state.records), *(getattr(state, name) for name in ("charts", "consents", "revoked", "merges")))
-        key += (state.departed, state.has_expired)
+        key += (state.departed, state.has_expired, state.unseen)
         if key not in self._oracles:
             self._oracles[key] = self._oracle(state)
         return self._oracles[key]

@@ -10,7 +10,8 @@
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from copy import copy
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from tests.privacy.oracle.records import Link, Record
@@ -59,7 +60,8 @@ class Labelling:
 
     def labels(self, record: Record) -> Labels:
         """Return a version's labels. An earlier version is at least as sensitive as the current one."""
-        return self._by_name[record.name] | self.own_labels(record)
+        is_stale = self.state.unseen and self.state.current[record.name].is_settled
+        return (self._as_looked_up if is_stale else self)._by_name[record.name] | self.own_labels(record)
 
     def own_labels(self, record: Record) -> Labels:
         own = frozenset([record.label] if record.label else [])
@@ -98,6 +100,14 @@ class Labelling:
             if earlier.name == record.name:
                 found |= self.own_labels(earlier).in_doubt
         return found
+
+    @cached_property
+    def _as_looked_up(self) -> "Labelling":
+        """The labels by lookups that have missed the latest arrivals. A record that has changed uses none of those."""
+        earlier = copy(self)
+        earlier.state = replace(self.state, records=tuple(x for x in self.state.records if x not in self.state.unseen))
+        vars(earlier).pop("_by_name", None)
+        return earlier
 
     @cached_property
     def _by_name(self) -> dict[str, Labels]:

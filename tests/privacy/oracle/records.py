@@ -78,6 +78,11 @@ class Record:
         return f"{self.type}/{self.id}"
 
     @property
+    def is_settled(self) -> bool:
+        """Whether an upstream server says that this version is older than the case. It dates no other."""
+        return self.arrival == 0 and self.type != "Patient"
+
+    @property
     def number(self) -> str:
         """The value of the record's identifier."""
         return self.id.replace("rec", "num")

@@ -71,6 +71,8 @@ class State:
     has_expired: bool = False
     """Whether `EXPIRY_S` has passed."""
     outage: Outage | None = None
+    unseen: frozenset[Record] = frozenset()
+    """The versions that have arrived since the label lookups that an answer shares."""
 
     @cached_property
     def current(self) -> dict[str, Record]:

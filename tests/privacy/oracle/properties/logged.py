@@ -70,13 +70,19 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
         ]
         if not lines:
             yield _finding("no decision on the chain", exchange, record)
-        elif _is_sensitive(oracle, record, exchange) and not any(one.is_sensitive for one in lines):
+        elif _is_sensitive(judge, record, exchange) and not any(one.is_sensitive for one in lines):
             yield _finding("decision lacks the label", exchange, record)
         elif details and all(one.purpose != lines[0].purpose for one in details):
             yield _finding("logged with another purpose", exchange, record)
 
 
-def _is_sensitive(oracle: Oracle, record: Record, exchange: Exchange) -> bool:
+def _is_sensitive(judge: Judge, record: Record, exchange: Exchange) -> bool:
+    """Return whether a record is sensitive, also by any lookups that the answer may have shared."""
+    views = judge.views(exchange)
+    return all(_has_label(one, record, exchange) for one in views if one is views[-1] or one.state.unseen)
+
+
+def _has_label(oracle: Oracle, record: Record, exchange: Exchange) -> bool:
     """Return whether a decision about this record has to name a label. A file is decided through its documents."""
     if record.chart is None:
         return False  # The decision is about the record that refers to it.
@@ -142,7 +148,7 @@ def _joined(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     for record in exchange.shown if join and not exchange.ask.caller.is_patient else ():
         others = oracle.joined(record, join)
         lines = (line for one in others if one.chart for line in _allowed(judge, exchange, one.chart))
-        if all(_is_sensitive(oracle, one, exchange) for one in others) and not any(one.is_sensitive for one in lines):
+        if all(_is_sensitive(judge, one, exchange) for one in others) and not any(one.is_sensitive for one in lines):
             yield _finding("decision lacks the label", exchange, record)
 
 
