@@ -24,6 +24,8 @@ from p2pledger.network.streams import FastTlsStream, TcpStream
 
 STALL_S, PIECE_BYTES = 20.0, 64 * 1024
 """A client must accept this many bytes of its response within this time, or it is disconnected."""
+BODY_WAIT_S = 1.0
+"""How long an early response waits for the request's body. Without the whole body, the connection cannot be reused."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError)
 _log = structlog.get_logger()
 
@@ -109,7 +111,10 @@ class Connection:
         inbox = _Inbox(config.max_app_queue_size)
 
         async def respond(message: Message) -> None:
-            self._is_corked = message["type"] == "http.response.start" and scope["http_version"] != "2"
+            is_head = message["type"] == "http.response.start" and scope["http_version"] != "2"
+            if is_head and not await inbox.wait_for_body():
+                message = {**message, "headers": [*message.get("headers", ()), (b"connection", b"close")]}
+            self._is_corked = is_head
             try:
                 await send(message)
             finally:
@@ -135,8 +140,18 @@ class _Inbox:
     def __init__(self, size: int) -> None:
         self._sender, self._receiver = trio.open_memory_channel[Message](size)
         self._disconnect: Message = {"type": "http.disconnect"}
+        self._complete = trio.Event()
+
+    async def wait_for_body(self) -> bool:
+        """Wait briefly for the request's last byte to arrive, and return whether it has."""
+        if not self._complete.is_set():
+            with trio.move_on_after(BODY_WAIT_S):
+                await self._complete.wait()
+        return self._complete.is_set()
 
     async def put(self, message: Message) -> None:
+        if not message.get("more_body"):
+            self._complete.set()
         if message["type"].endswith(".disconnect"):  # This may be the application's own task, so it must not wait.
             self._disconnect = message
             self._sender.close()

@@ -76,6 +76,27 @@ async def test_whoever_sends_too_much_hears_so() -> None:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.parametrize("sends_body", [True, False])
+async def test_a_refusal_before_the_body_keeps_the_connection_or_says_that_it_closes(monkeypatch, sends_body) -> None:
+    monkeypatch.setattr(connection, "BODY_WAIT_S", 60 if sends_body else 0)
+    refusing, post = trio.Event(), b"POST / HTTP/1.1\r\nHost: here\r\nContent-Length: 2\r\n\r\n"
+
+    async def refuse(scope, receive, send):
+        refusing.set()
+        await Response(status_code=403)(scope, receive, send)
+
+    async with trio.open_nursery() as nursery:
+        url = await served(nursery, refuse)
+        async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:
+            await one.send_all(post)
+            await refusing.wait()
+            for rest in (b"{}", post + b"{}") if sends_body else (b"",):
+                await one.send_all(rest)
+                head = await one.receive_some()
+                assert (head[:12], b"connection: close" in head.lower()) == (b"HTTP/1.1 403", not sends_body)
+        nursery.cancel_scope.cancel()
+
+
 async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Then what it was to have is free for others, who are told meanwhile that there is no room."""
     monkeypatch.setattr(connection, "STALL_S", 0.5)
