@@ -1,8 +1,8 @@
 """A dict that supports ordered prefix scans, used for overlay layers and the in-memory store.
 
-Most layers are written far more often than they are scanned, so keys are sorted only when a scan needs them. A dict
-keeps insertion order, so the keys added since the last scan are its last ones. Python's sort merges the sorted old keys
-with the new ones in about linear time.
+Most layers are written far more often than they are scanned, and most kinds of key are never scanned. So keys are
+sorted only when a scan needs them, and only those of its kind. A dict keeps insertion order, so the keys added since
+the last scan are its last ones. Python's sort merges the sorted old keys with the new ones in about linear time.
 """
 
 from bisect import bisect_left, insort
@@ -27,13 +27,15 @@ def prefix_end(prefix: bytes) -> bytes | None:
 class OrderedMap(Generic[V]):
     """A mapping from byte keys to values, with ascending range queries by prefix."""
 
-    __slots__ = ("_keys", "values")
+    __slots__ = ("_kind_bytes", "_sorted", "values")
 
-    def __init__(self, values: Mapping[bytes, V] | None = None) -> None:
+    def __init__(self, values: Mapping[bytes, V] | None = None, kind_bytes: int = 1) -> None:
+        """The first `kind_bytes` bytes of a key tell its kind."""
         self.values: dict[bytes, V] = dict(values or {})
         """The underlying dict. Layers read and write it directly for speed, but must delete with `discard`."""
-        self._keys: list[bytes] = []
-        """The keys as of the last scan, sorted."""
+        self._kind_bytes = kind_bytes
+        self._sorted: dict[bytes, tuple[list[bytes], int]] = {}
+        """The sorted keys of each kind as of its last scan, with the number of all keys at that time."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -57,12 +59,12 @@ class OrderedMap(Generic[V]):
         """Remove a key if it is present."""
         if key in self.values:
             del self.values[key]
-            self._keys = []
+            self._sorted = {}
 
     def copy(self) -> "OrderedMap[V]":
         """Return an independent copy."""
-        other: OrderedMap[V] = OrderedMap(self.values)
-        other._keys = self._keys.copy()
+        other: OrderedMap[V] = OrderedMap(self.values, self._kind_bytes)
+        other._sorted = {kind: (keys.copy(), count) for kind, (keys, count) in self._sorted.items()}
         return other
 
     def as_dict(self) -> dict[bytes, V]:
@@ -71,28 +73,35 @@ class OrderedMap(Generic[V]):
 
     def range(self, prefix: bytes, start: bytes = b"") -> list[tuple[bytes, V]]:
         """List the entries whose keys begin with `prefix`, from `prefix + start` on, in ascending order."""
-        keys = self._ordered()
-        end = prefix_end(prefix)
+        keys = self._ordered(prefix)
         first = bisect_left(keys, prefix + start)
+        if first == len(keys) or not keys[first].startswith(prefix):
+            return []
+        end = prefix_end(prefix)
         last = len(keys) if end is None else bisect_left(keys, end)
         return [(key, self.values[key]) for key in keys[first:last]]
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, V]]:
         """Yield the same entries as `range` lazily. The map must not change during the iteration."""
-        keys = self._ordered()
+        keys = self._ordered(prefix)
         for position in range(bisect_left(keys, prefix + start), len(keys)):
             key = keys[position]
             if not key.startswith(prefix):
                 return
             yield key, self.values[key]
 
-    def _ordered(self) -> list[bytes]:
-        keys = self._keys
-        fresh = list(islice(reversed(self.values), len(self.values) - len(keys)))
+    def _ordered(self, prefix: bytes) -> list[bytes]:
+        """Return sorted keys that include all with this prefix."""
+        kind, count = prefix[: self._kind_bytes], len(self.values)
+        keys, count_before = self._sorted.get(kind) or ([], 0)
+        if count == count_before:
+            return keys
+        fresh = [key for key in islice(reversed(self.values), count - count_before) if key.startswith(kind)]
         if keys and len(fresh) <= _INSERT_MAX:
             for key in fresh:
                 insort(keys, key)
         else:
             keys += fresh
             keys.sort()
+        self._sorted[kind] = keys, count
         return keys

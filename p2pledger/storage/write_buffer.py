@@ -76,7 +76,7 @@ class WriteBuffer:
         with self.lock:
             before = self.newest
             if before.undo is None:
-                before.undo = OrderedMap()
+                before.undo = OrderedMap(kind_bytes=SHARD - 1)
             undo = before.undo.values
             self._put(writes, undo)
             if writes or not self.is_due(room):
@@ -179,4 +179,8 @@ class WriteBufferVersion:
         while version is not None and version.undo is not None:
             undone.append(version.undo)
             version = version.next
-        return [*(rows for _, rows in self._waiting.shards.range(prefix[:SHARD])), *reversed(undone)]
+        shards = self._waiting.shards
+        if len(prefix) < SHARD:
+            return [*(rows for _, rows in shards.range(prefix)), *reversed(undone)]
+        shard = shards.get(prefix[:SHARD])  # A range would sort all shards again after each flush.
+        return [*(() if shard is None else (shard,)), *reversed(undone)]
