@@ -11,19 +11,26 @@ from functools import wraps
 from typing import Any, Protocol, TypeVar, cast
 
 from p2pledger.moved import names_of
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.state.view import StateView, Writes
 
 A = TypeVar("A", bound=Hashable)
 R = TypeVar("R")
 Place = tuple[Callable[..., Any], Any]
 """The cache key of a derived value: a `remembered` function and its argument."""
+Matches = Callable[[bytes], bool]
+"""A pure test of a state value."""
 
 _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
 """The cache is cleared when it holds this many keys. The set of frequently read keys is far smaller."""
-DERIVED_MAX = 32_768
-"""The cache is also cleared at this many derived values. Dropped values count, as their other dependencies still list
-them.
+DERIVED_MAX = 65_536
+"""The cache is also cleared at this many derived values: three for each of 10,000 senders, and two for each of the
+patients whom they read. Dropped values count, as their other dependencies still list them.
+"""
+LARGE_BYTES, LARGE_BYTES_MAX = 1_024, 8 * 1024**2
+"""A derived value is large if it was made from more bytes than the first number. The cache is cleared when the large
+ones exceed the second number.
 """
 
 
@@ -55,7 +62,17 @@ class StateCache:
     One state view owns it at a time, and must report every write to it.
     """
 
-    __slots__ = ("_depending", "_derivations", "_scanned", "derived", "get", "values")
+    __slots__ = (
+        "_depending",
+        "_derivations",
+        "_filtering",
+        "_large",
+        "_large_bytes",
+        "_scanned",
+        "derived",
+        "get",
+        "values",
+    )
 
     def __init__(self, read: Get) -> None:
         self.values = _Values(read)
@@ -63,8 +80,12 @@ class StateCache:
         """Looks up a key. For a cached key, no Python function is called."""
         self.derived: dict[Place, Any] = {}
         self._derivations = 0
-        self._depending: dict[bytes, set[Place]] = {}
+        self._depending: dict[bytes, list[Place]] = {}
         """The derived values that depend on each key or prefix."""
+        self._filtering: dict[bytes, dict[Matches, list[Place]]] = {}
+        """The derived values that depend only on the matching rows under each prefix."""
+        self._large: dict[Place, int] = {}
+        self._large_bytes = 0
         self._scanned: dict[int, set[int]] = {}
         """The lengths of the scanned prefixes, by their first byte."""
 
@@ -83,61 +104,118 @@ class StateCache:
             for key in writes:
                 if key[0] in scanned:
                     self._forget_lists(key)
+                    self._forget_filtered(key, writes[key])
 
     def drop(self, keys: Iterable[bytes]) -> None:
         """Evict these keys, and the derived values that depend on them."""
         for key in keys:
             self.values.pop(key, None)
             self._forget(key)
-            self._forget_lists(key)
+            if key[0] in self._scanned:
+                self._forget_lists(key)
+                self._forget_filtered(key, _UNKNOWN)
 
     def _forget_lists(self, key: bytes) -> None:
         for length in self._scanned.get(key[0], ()):
             self._forget(key[:length])
 
+    def _forget_filtered(self, key: bytes, value: bytes | None) -> None:
+        """Drop the derived values whose filter a row now passes. One that passed before was recorded by its key."""
+        for length in self._scanned.get(key[0], ()):
+            filters = self._filtering.get(key[:length])
+            if filters and value is not None:
+                for matches in [one for one in filters if _may_match(one, value)]:
+                    self._evict(filters.pop(matches))
+
     def _forget(self, read: bytes) -> None:
-        for place in self._depending.pop(read, ()):
+        if read in self._depending:
+            self._evict(self._depending.pop(read))
+
+    def _evict(self, places: list[Place]) -> None:
+        for place in places:
             self.derived.pop(place, None)
+            if self._large:
+                self._large_bytes -= self._large.pop(place, 0)
 
     def derive(self, place: Place, state: StateView) -> Any:
         """Call a function on `state`, and cache its result with the keys and prefixes that it read."""
-        if self._derivations >= DERIVED_MAX:
-            self._derivations = 0
-            self.derived.clear()
-            self._depending.clear()
-            self._scanned.clear()
+        if self._derivations >= DERIVED_MAX or self._large_bytes > LARGE_BYTES_MAX:
+            self._derivations = self._large_bytes = 0
+            for known in (self.derived, self._depending, self._filtering, self._large, self._scanned):
+                known.clear()
         self._derivations += 1
         noting = _Noting(state)
         function, argument = place
         value = function(argument, noting)
-        for read in noting.keys | noting.prefixes:
-            self._depending.setdefault(read, set()).add(place)
-        for prefix in noting.prefixes:
+        for key in noting.keys:
+            self._depending.setdefault(key, []).append(place)
+        for prefix, matches in noting.scans:
             self._scanned.setdefault(prefix[0], set()).add(len(prefix))
+            if matches is None:
+                self._depending.setdefault(prefix, []).append(place)
+            else:
+                self._filtering.setdefault(prefix, {}).setdefault(matches, []).append(place)
+        if noting.size > LARGE_BYTES:
+            self._large[place] = noting.size
+            self._large_bytes += noting.size
         self.derived[place] = value
         return value
+
+
+def _may_match(matches: Matches, value: bytes) -> bool:
+    """Apply a filter to a written value. It must not raise, or the write would depend on what is cached."""
+    try:
+        return value is _UNKNOWN or matches(value)
+    except InvalidInput:
+        return True
 
 
 class _Noting:
     """A view that records which keys and prefixes are read."""
 
-    __slots__ = ("_state", "keys", "prefixes")
+    __slots__ = ("_state", "keys", "scans", "size")
 
     def __init__(self, state: StateView) -> None:
         self._state = state
         self.keys: set[bytes] = set()
-        self.prefixes: set[bytes] = set()
+        self.scans: set[tuple[bytes, Matches | None]] = set()
+        self.size = 0
+        """The bytes of all values that were returned."""
 
     def get(self, key: bytes) -> bytes | None:
         """Record the key and return its value."""
         self.keys.add(key)
-        return self._state.get(key)
+        value = self._state.get(key)
+        if value is not None:
+            self.size += len(value)
+        return value
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Record the prefix and scan it."""
         assert prefix, "what a function makes of the whole state is not remembered"
-        self.prefixes.add(prefix)
-        return self._state.scan(prefix, start)
+        self.scans.add((prefix, None))
+        return map(self._counted, self._state.scan(prefix, start))
+
+    def scan_matching(self, prefix: bytes, matches: Matches) -> list[tuple[bytes, bytes]]:
+        """Record the filter and the keys of the rows that pass it, and return those rows."""
+        self.scans.add((prefix, matches))
+        rows = scan_matching(prefix, matches, self._state)
+        self.keys.update(key for key, _ in rows)
+        return [*map(self._counted, rows)]
+
+    def _counted(self, row: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+        self.size += len(row[1])
+        return row
+
+
+def scan_matching(prefix: bytes, matches: Matches, state: StateView) -> list[tuple[bytes, bytes]]:
+    """Return the rows under a prefix whose values pass a test, in ascending order.
+
+    A `remembered` function that scans this way keeps its result when other rows under the prefix are written.
+    """
+    if isinstance(state, _Noting):
+        return state.scan_matching(prefix, matches)
+    return [row for row in state.scan(prefix) if matches(row[1])]
 
 
 class CachingView:

@@ -130,9 +130,15 @@ def _of_identity(held: PatientConsents, *, is_merged: bool) -> Iterator[Denial]:
 
 
 def _only_permits(terms: ConsentGrant, held: PatientConsents) -> bool:
-    """Recognise the usual consent, which names its readers and denies nothing."""
-    is_simple = terms.base == "permit" and not terms.exceptions
-    return is_simple and bool(terms.actor_commits) and terms.consent_id not in held.conditional
+    return is_simple(terms) and terms.consent_id not in held.conditional
+
+
+def is_simple(terms: ConsentGrant) -> bool:
+    """Recognise the usual consent, which names its readers and has no exceptions.
+
+    Unless it has a condition, it denies nothing, and so matters only to the requests that rely on it.
+    """
+    return terms.base == "permit" and not terms.exceptions and bool(terms.actor_commits)
 
 
 def _stated(denial: Denial, detail: RestrictionDetail) -> Iterator[Denial]:

@@ -5,6 +5,7 @@ Each is one of the patient's consents, so it is listed, proven, counted and revo
 the evaluation.
 """
 
+from collections.abc import Iterable
 from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta
@@ -156,6 +157,12 @@ def encoded_details(pid: bytes, state: StateView) -> list[tuple[Bytes16, bytes]]
 def details_of(pid: bytes, state: StateView) -> dict[bytes, ConsentDetail]:
     """Return the details of a patient's consents, by consent id."""
     return {consent_id: decode_detail(data) for consent_id, data in encoded_details(pid, state)}
+
+
+def details_for(pid: bytes, ids: Iterable[bytes], state: Values) -> dict[bytes, ConsentDetail]:
+    """Return the details of some of a patient's consents, by consent id."""
+    found = ((one, state.get(state_keys.consent_detail(pid, one))) for one in ids)
+    return {one: decode_detail(data) for one, data in found if data is not None}
 
 
 def only_denies(consent: Consent) -> bool:

@@ -48,6 +48,8 @@ class ConsentRule:
             if basis.code:
                 refusals.append(basis)
                 continue
+            if not denials:
+                return basis
             binding = self.binding(denials, basis.consent_id)
             conditions = tuple(dict.fromkeys(one.id for one in binding if one.is_conditional))
             denying = [one for one in binding if not one.is_conditional or len(conditions) > CONDITIONS_MAX]
@@ -94,7 +96,8 @@ class ConsentRule:
         """Return the consents that could permit something to this reader, including ended ones."""
         held = self.held
         has_paper = held.paper_only_for in (None, reader.organisation)
-        return [one for one in held.candidates if not only_denies(one) and (has_paper or not held.is_paper(one))]
+        candidates = held.candidates if held.paper else held.consents
+        return [one for one in candidates if not only_denies(one) and (has_paper or not held.is_paper(one))]
 
     def _bases(self, request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Iterator[Decision]:
         """Yield the verdict of each permission that the request relies on, and then that of the default policy."""

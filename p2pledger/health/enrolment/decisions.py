@@ -11,15 +11,16 @@ but breaking the glass. Version 3 adds these rules to those of `consent/evaluato
   after both the objection and the merge. Permissions never cross from one identity to another.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from p2pledger.health import parameters
+from p2pledger.health import parameters, state_keys
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import (
     blocks,
+    denials,
     evaluator,
     proxies,
     proxy_consents,
@@ -38,6 +39,7 @@ from p2pledger.health.enrolment.status import PatientStatus, require_patient, st
 from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height
+from p2pledger.state.memory import remembered, scan_matching
 from p2pledger.state.view import StateView
 
 
@@ -165,19 +167,45 @@ def _break_glass(question: _Question, held: PatientConsents) -> Decision:
 # Deciding from the state
 
 
-def consents_of(pid: bytes, state: StateView) -> PatientConsents:
-    """Return what decides about a patient in this state."""
+def consents_of(pid: bytes, state: StateView, basis: bytes | None = None) -> PatientConsents:
+    """Return what decides about a patient in this state.
+
+    With a `basis`, leave out the consents that `ConsentRule` ignores for a request that names this one.
+    """
     own, enforces = status_of(pid, state), restrictions.is_in_effect(state)
     is_limited = (own.paper or own.merged) and not policy_of(state).opens
     only_for = require_patient(pid, state).organisation if is_limited else None
 
     def load(member: bytes, status: PatientStatus, merged: Sequence[tuple[Height, PatientConsents]]) -> PatientConsents:
-        consents, conditional = consent_contracts.load_all(member, state), frozenset(conditions_of(member, state))
-        details = restrictions.details_of(member, state) if consents else {}
+        conditional = frozenset(conditions_of(member, state))
+        if basis is None:
+            consents = consent_contracts.load_all(member, state)
+            details = restrictions.details_of(member, state) if consents else {}
+        else:
+            consents = _denying_consents_and([basis, *conditional], member, state)
+            details = restrictions.details_for(member, (one.terms.consent_id for one in consents), state)
         paper = frozenset(status.paper)
         return PatientConsents(member, consents, paper, only_for, merged, conditional, None, details, enforces)
 
     return load(pid, own, [(one.height, load(one.pid, status_of(one.pid, state), ())) for one in own.merged])
+
+
+def _denying_consents_and(ids: Iterable[bytes], pid: bytes, state: StateView) -> list[Consent]:
+    """Return a patient's consents that are not simple or have one of these ids, sorted by id."""
+    rows = dict(scan_matching(state_keys.consents(pid), _can_deny, state))
+    rows |= {key: data for one in ids if (data := state.get(key := state_keys.consent(pid, one))) is not None}
+    return [consent_contracts.decode_consent(rows[key]) for key in sorted(rows)]
+
+
+def _can_deny(data: bytes) -> bool:
+    return not denials.is_simple(consent_contracts.decode_consent(data).terms)
+
+
+@remembered
+def _rule_for(wanted: tuple[bytes, bytes | None], state: StateView) -> ConsentRule:
+    """Prepare the rule for the requests that name this patient and basis."""
+    pid, basis = wanted
+    return ConsentRule.of(consents_of(pid, state, basis))
 
 
 def evaluate(
@@ -235,4 +263,6 @@ def _by_consents(
 
 def _for_staff(request: AccessRequest, reader: Reader, time_ms: int, state: StateView) -> Decision:
     setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
+    if request.purpose != "BTG" and restrictions.is_in_effect(state):
+        return _rule_for((request.pid, request.basis), state).decide(request, reader, setting)
     return decide(request, reader, consents_of(request.pid, state), setting)

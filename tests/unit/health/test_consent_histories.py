@@ -4,13 +4,22 @@ import os
 import random
 from collections import Counter
 from dataclasses import dataclass, replace
+from types import SimpleNamespace
 
 import pytest
 
+from p2pledger.health import state_keys
+from p2pledger.health.consent import granting
 from p2pledger.health.consent.evaluator import EvaluationContext
 from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.decisions import decide
+from p2pledger.health.enrolment.status import Merge, PatientStatus
+from p2pledger.health.policies.conditions import Condition
+from p2pledger.primitives.codec import encode
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import NOTHING
 from tests.reference import restrictions as reference
 from tests.unit.health import consent_histories as histories
 from tests.unit.health import policies
@@ -77,6 +86,39 @@ def test_the_rule_agrees_with_the_reference():
         seen[policies.in_words(decision.code), decision.basis] += 1
     kinds = [("ALLOWED", "consent"), ("ALLOWED", "policy"), ("OBJECTION", "consent"), ("OBJECTION", "paper")]
     assert min(seen[one] for one in kinds) >= ENOUGH, seen
+
+
+def rows_of(held, conditional):
+    """Return the state of one identity. Those of its consents that are in `conditional` have a condition."""
+    ids, merged = [one.terms.consent_id for one in held.consents], held.merged
+    status = PatientStatus(paper=tuple(held.paper), merged=tuple(Merge(one.pid, height) for height, one in merged))
+    rows = {state_keys.consent(held.pid, one.terms.consent_id): one for one in held.consents}
+    rows |= {state_keys.consent_detail(held.pid, one): detail for one, detail in held.details.items()}
+    rows[state_keys.conditions(held.pid)] = [(one, Condition("window")) for one in ids if one in conditional]
+    return {key: encode(value) for key, value in (rows | {state_keys.patient_status(held.pid): status}).items()}
+
+
+def test_the_cached_rule_for_one_basis_decides_like_that_for_all_consents(monkeypatch):
+    """One state takes all histories in turn, so whatever stayed cached from the last one would show."""
+    monkeypatch.setattr(decisions, "require_patient", lambda *_: SimpleNamespace(organisation=policies._HANDLES["me"]))
+    state, rows, seen = Overlay(NOTHING), {}, Counter()
+    state.apply(granting.OPENING_WRITES)
+    for case in cases(5, SEARCHED // 3):
+        held, reader = case.held(case.next("permission")), policies.reader_record(case.reader)
+        conditional = {
+            one.terms.consent_id for who in held.identities for one in who.consents if case.rng.random() < 0.2
+        }
+        before, rows = rows, {key: row for one in held.identities for key, row in rows_of(one, conditional).items()}
+        for key in sorted(before.keys() | rows.keys()):
+            if before.get(key) != rows.get(key):
+                state.apply({key: rows.get(key)})
+        whole = ConsentRule.of(decisions.consents_of(held.pid, state))
+        for request in histories.every_way(case.request, case.reader, held):
+            rule = decisions._rule_for((held.pid, request.basis), state)
+            decision = rule.decide(request, reader, case.setting)
+            assert decision == whole.decide(request, reader, case.setting), case
+            seen[not decision.code, len(rule.held.consents) < len(held.consents)] += 1
+    assert len(seen) == 4 and min(seen.values()) >= ENOUGH, seen
 
 
 def test_granting_never_denies_and_restricting_never_allows():

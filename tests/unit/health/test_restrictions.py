@@ -67,6 +67,19 @@ def test_a_permission_for_research_leaves_treatment_alone(wrap):
     assert ward.decide().is_allowed and ward.decide(purpose="HRESCH").decision == Code.E_REVOKED
 
 
+def test_further_permissions_cost_an_access_nothing_and_a_restriction_holds_at_once(monkeypatch):
+    ward, scans = Ward(), []
+    scan = decisions.scan_matching
+    monkeypatch.setattr(decisions, "scan_matching", lambda *arguments: scans.append(1) or scan(*arguments))
+    ward.sign(ward.terms("his", HIM))
+    for number in range(3):
+        ward.sign(PermissionGrant(ward.terms(f"other {number}", HOSPITAL)))
+        assert ward.decide(basis=id16("his"), actor_opening=HIM).is_allowed
+    assert len(scans) == 1
+    ward.sign(restriction())
+    assert ward.decide(basis=id16("his"), actor_opening=HIM).decision == Code.E_OBJECTION
+
+
 def test_an_excluded_visit_holds_against_older_permissions_and_outlasts_its_own():
     ward = Ward()
     ward.sign(ward.terms("older", HIM))

@@ -6,9 +6,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height
 from p2pledger.state import memory
-from p2pledger.state.memory import remembered
+from p2pledger.state.memory import remembered, scan_matching
 from p2pledger.state.overlay import BlockDraft, Overlay
 from p2pledger.state.view import NOTHING, StateView
 from p2pledger.storage.memory import MemoryStateStore
@@ -29,7 +31,16 @@ def listed(prefix: bytes, state: StateView) -> tuple[tuple[bytes, bytes], ...]:
     return found + tuple(state.scan(found[0][1])) if found else found
 
 
+def ends_in_one(value: bytes) -> bool:
+    return value.endswith(b"1")
+
+
+def filtered(prefix: bytes, state: StateView) -> tuple[tuple[bytes, bytes], ...]:
+    return tuple(scan_matching(prefix, ends_in_one, state))
+
+
 remembered_pointed_at, remembered_listed = remembered(pointed_at), remembered(listed)
+remembered_filtered = remembered(filtered)
 
 
 def test_what_is_known_is_not_asked_again() -> None:
@@ -46,6 +57,43 @@ def test_what_is_known_is_not_asked_again() -> None:
     assert (of(b"a", state), len(asked)) == (0, 1)
     state.apply({b"a": b"22"})
     assert (of(b"a", state), len(asked)) == (2, 2)
+
+
+def test_a_filtered_scan_is_repeated_only_for_rows_that_match_or_did() -> None:
+    state = Overlay(NOTHING)
+    state.apply({b"a1": b"x1", b"a2": b"x2"})
+    first = remembered_filtered(b"a", state)
+    state.apply({b"a2": None, b"a3": b"x3", b"b1": b"x1"})
+    assert remembered_filtered(b"a", state) is first and first == ((b"a1", b"x1"),)
+    state.apply({b"a3": b"y1"})
+    assert remembered_filtered(b"a", state) == ((b"a1", b"x1"), (b"a3", b"y1"))
+    state.apply({b"a1": b"x2"})
+    assert remembered_filtered(b"a", state) == ((b"a3", b"y1"),)
+
+
+def test_a_filter_that_cannot_read_a_row_fails_the_next_scan_and_not_the_write() -> None:
+    """A node that has not cached the scan would accept the write."""
+    is_zero = remembered(lambda prefix, state: scan_matching(prefix, lambda value: not decode(int, value, 9), state))
+    state = Overlay(NOTHING)
+    assert is_zero(b"a", state) == []
+    state.apply({b"a1": b"no number"})
+    with pytest.raises(InvalidInput):
+        is_zero(b"a", state)
+
+
+def test_large_results_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that is derived again and again counts once."""
+    monkeypatch.setattr(memory, "LARGE_BYTES_MAX", 10_000)
+    state = Overlay(NOTHING)
+    remembered_pointed_at(b"small", state)
+    for number in range(20):
+        state.apply({b"again": bytes([number]) * 2_000})
+        remembered_pointed_at(b"again", state)
+    assert len(state.memory.derived) == 2
+    for number in range(20):
+        state.apply({b"%d" % number: bytes(2_000)})
+        remembered_listed(b"%d" % number, state)
+        assert len(state.memory.derived) <= 7
 
 
 def test_a_view_without_a_memory_is_always_asked() -> None:
@@ -153,6 +201,8 @@ class Memories(RuleBasedStateMachine):
         assert view.get(key) == plain.get(key)
         assert remembered_pointed_at(key, view) == pointed_at(key, plain)
         assert remembered_listed(key, view) == listed(key, plain)
+        for prefix in (b"a", b"b", key):
+            assert remembered_filtered(prefix, view) == filtered(prefix, plain)
 
     @invariant()
     def all_is_there(self) -> None:
