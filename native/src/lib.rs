@@ -1,6 +1,8 @@
 //! Optional speed-ups. Each module names the Python code that gives the same results without this extension.
 
+mod effects;
 mod gil;
+mod keys;
 mod merkle;
 mod patches;
 mod signatures;
@@ -12,6 +14,7 @@ use pyo3::prelude::*;
 #[pymodule]
 fn p2pledger_native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<tree::InnerNodes>()?;
+    module.add_function(wrap_pyfunction!(effects::block_results, module)?)?;
     module.add_function(wrap_pyfunction!(merkle::hash_each, module)?)?;
     module.add_function(wrap_pyfunction!(merkle::root_of_hashes, module)?)?;
     module.add_function(wrap_pyfunction!(patches::apply_patch, module)?)?;

@@ -54,7 +54,7 @@ impl Check {
         let signature: &[u8; 64] = signature[..].try_into().ok()?;
         let (r, s) = (signature.first_chunk()?, signature.last_chunk()?);
         let s = Option::<Scalar>::from(Scalar::from_canonical_bytes(*s))?;
-        let a = (*keys.entry(key).or_insert_with(|| point(&key)))?;
+        let a = (*keys.entry(key).or_insert_with(|| crate::keys::cached(&key, point)))?;
         let h = Sha512::new().chain_update(r).chain_update(key).chain_update(message).finalize();
         Some(Check { key, a, r: point(r)?, s, h: Scalar::from_bytes_mod_order_wide(&h.into()) })
     }

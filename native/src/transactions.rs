@@ -1,5 +1,7 @@
 //! Parses many transactions at once. `parse` in `chain/transaction.py` is the reference, and words every refusal.
 
+use std::collections::HashMap;
+
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
@@ -116,9 +118,16 @@ impl<'a> Transaction<'a> {
         is_valid.then(|| Self { id: Sha256::digest(signed).into(), body, signatures, signed, operations })
     }
 
-    fn build<'py>(self, data: &Bound<'py, PyBytes>, classes: &Classes<'py>) -> PyResult<Bound<'py, PyAny>> {
+    /// Creates the Python object. Equal chain ids and senders share one object in `known`, which Python hashes once.
+    fn build<'py>(
+        self,
+        data: &Bound<'py, PyBytes>,
+        classes: &Classes<'py>,
+        known: &mut HashMap<&'a [u8], Bound<'py, PyBytes>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
         let (py, (transaction, body, envelope)) = (data.py(), classes);
         let Body { chain, sender, nonce, expires_ms, cosigners, operations_hash } = self.body;
+        let [chain, sender] = [chain, sender].map(|id| known.entry(id).or_insert_with(|| PyBytes::new(py, id)).clone());
         let cosigners = PyTuple::new(py, cosigners)?;
         let body = body.call1((intern!(py, TAG), chain, sender, nonce, expires_ms, cosigners, operations_hash))?;
         let envelope = envelope.call1((PyTuple::new(py, self.signatures)?, self.signed, self.operations))?;
@@ -139,5 +148,7 @@ pub fn parse_transactions<'py>(
     let parsed: Vec<_> = release_if_many(py, slices.len(), || {
         slices.iter().map(|data| Transaction::parse(data, bytes_max, cosigners_max)).collect()
     });
-    parsed.into_iter().zip(&items).map(|(one, data)| one.map(|one| one.build(data, &classes)).transpose()).collect()
+    let mut known = HashMap::new();
+    let built = parsed.into_iter().zip(&items).map(|(one, data)| one.map(|one| one.build(data, &classes, &mut known)));
+    built.map(Option::transpose).collect()
 }

@@ -3,9 +3,10 @@
 A receipt contains only the hash of its events. The events are stored beside it, so that they can be pruned later.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count, repeat
-from operator import itemgetter
+from operator import attrgetter, itemgetter
+from typing import TypeAlias
 
 from p2pledger.chain.block import Header
 from p2pledger.primitives import merkle
@@ -13,6 +14,7 @@ from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, sha256, tagged_hash
 from p2pledger.primitives.errors import Code, ProofError
 from p2pledger.primitives.ids import U64, Bytes32, Height, TransactionId
+from p2pledger.primitives.native import native_or
 
 
 class ChainReceipt(Record, frozen=True):
@@ -49,7 +51,12 @@ class Executed(Record, frozen=True):
         return Executed(self.receipt, None)
 
 
+position_of: Callable[[Executed], tuple[Height, int]] = attrgetter("receipt.height", "receipt.index")
+"""Return a receipt's height and its index in the block."""
 _RECEIPT = merkle.LEAF + b"r"
+Outcomes: TypeAlias = Sequence[tuple[TransactionId, int, tuple[bytes, ...]]]
+"""The id, code and events of each transaction that gets a receipt."""
+_Results: TypeAlias = tuple[list[Executed], list[bytes]]
 
 
 def executed(height: Height, index: int, transaction: TransactionId, code: Code, events: Sequence[bytes]) -> Executed:
@@ -57,9 +64,7 @@ def executed(height: Height, index: int, transaction: TransactionId, code: Code,
     return all_executed(height, [(transaction, int(code), tuple(events))], index)[0]
 
 
-def all_executed(
-    height: Height, outcomes: Sequence[tuple[TransactionId, int, tuple[bytes, ...]]], first: int = 0
-) -> list[Executed]:
+def all_executed(height: Height, outcomes: Outcomes, first: int = 0) -> list[Executed]:
     """Build a block's receipts from each (transaction, code, events), numbering them from `first`."""
     if not outcomes:
         return []
@@ -77,6 +82,24 @@ def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, byte
     if writes:
         leaves.append(merkle.leaf_hash(b"w" + encode(sorted(writes.items(), key=itemgetter(0)))))
     return leaves
+
+
+def block_results(height: Height, outcomes: Outcomes, writes: dict[bytes, bytes | None]) -> _Results:
+    """Return a block's receipts and the leaf hashes of its effects tree.
+
+    The extension returns None if a contract has produced anything but plain bytes.
+    """
+    return _fastest_results(height, outcomes, writes, _CLASSES) or _block_results(height, outcomes, writes)
+
+
+def _block_results(height: Height, outcomes: Outcomes, writes: Mapping[bytes, bytes | None], *_: object) -> _Results:
+    receipts = all_executed(height, outcomes)
+    return receipts, effects_leaves([done.receipt for done in receipts], writes)
+
+
+_CLASSES = (Executed, ChainReceipt)
+_SAMPLE = 300, [(bytes(32), 7, (b"event",))], {b"b": None, b"a": b"value"}
+_fastest_results = native_or(_block_results, "block_results", *_SAMPLE, _CLASSES)
 
 
 def effects_root(header: Header, leaves: Sequence[bytes]) -> bytes:

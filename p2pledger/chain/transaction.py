@@ -8,6 +8,7 @@ Signatures are always verified against the received bytes, never against a re-en
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import compress, pairwise
+from operator import attrgetter
 from typing import Literal, TypeAlias
 
 from msgspec.structs import force_setattr
@@ -86,6 +87,10 @@ class Transaction(Value, frozen=True, eq=False):
 
     def __hash__(self) -> int:
         return hash(self.id)
+
+
+sender_and_nonce: Callable[[Transaction], tuple[AccountKey, Nonce]] = attrgetter("body.sender", "body.nonce")
+"""Return a transaction's sender and nonce. Mapping it over a batch calls no Python function."""
 
 
 def parse(data: bytes) -> Transaction:

@@ -515,7 +515,7 @@ class Engine:
         header = record.header
         effects = self.executor.apply(header, bodies)
         self.peer_activity.on_block(header.height)
-        self._limit.chain_grew(sum(len(data) for batch, _ in bodies for data in batch.transactions))
+        self._limit.chain_grew(sum(sum(map(len, batch.transactions)) for batch, _ in bodies))
         yield Write(AppendBlock(self._catchup.certificates.beside(record)))
         self._serving.on_block()
         yield from self._ending.check_epoch_end(header, self.replica, self._tell)

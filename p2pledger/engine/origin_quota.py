@@ -16,10 +16,11 @@ block names is always accepted.
 """
 
 from collections.abc import Mapping, Sequence
-from itertools import islice
+from itertools import islice, repeat
+from operator import attrgetter
 
 from p2pledger.chain.batch import Batch
-from p2pledger.chain.transaction import Transaction
+from p2pledger.chain.transaction import Transaction, sender_and_nonce
 from p2pledger.engine.gossip import BatchPool
 from p2pledger.execution.execute import NOT_INDEXED, BlockEffects
 from p2pledger.primitives import limits
@@ -38,6 +39,7 @@ _FORGOTTEN_AT_ONCE = 4_096
 """Entries are evicted in bulk, because repeatedly deleting a dict's first key costs 50 µs each time."""
 _DONE = (int(Code.OK), True)
 _NOTHING = (None, False)
+_code = attrgetter("receipt.code")
 JUNK_REMEMBERED = 1_024
 """How many ids of junk batches are remembered, so that the same bytes are not verified or counted twice."""
 NEVER_ADMITTED = frozenset({Code.E_TOO_LARGE, Code.E_UNKNOWN_KIND, Code.E_ALONE, Code.E_UNKNOWN_SENDER})
@@ -90,12 +92,14 @@ class OriginQuota:
 
         `arrived_ms` has each batch's wall-clock arrival time.
         """
-        results: dict[TransactionId, tuple[int | None, bool]] = {
-            done.receipt.transaction: (done.receipt.code, key != NOT_INDEXED)
-            for done, key in zip(effects.receipts, effects.receipt_keys, strict=True)
-        }
+        has_all_receipts = len(effects.receipts) == sum(len(transactions) for _, transactions in bodies)
+        results = None if has_all_receipts and not any(map(_code, effects.receipts)) else _results(effects)
         for (batch, transactions), came in zip(bodies, arrived_ms, strict=True):
-            useful, junk = self._count(batch.origin, transactions, time_ms, came, results)
+            if results is None:  # Every transaction has succeeded, and so has used a new nonce.
+                self._decided.update(zip(map(sender_and_nonce, transactions), repeat(batch.origin)))
+                useful, junk = len(transactions), 0
+            else:
+                useful, junk = self._count(batch.origin, transactions, time_ms, came, results)
             if batch.origin == self._me:
                 continue
             if 2 * junk > len(transactions):
@@ -161,3 +165,11 @@ class OriginQuota:
         if self._good[origin] >= GOOD_PER_STEP:
             self._good[origin] = 0
             self._pool.double(origin)
+
+
+def _results(effects: BlockEffects) -> dict[TransactionId, tuple[int | None, bool]]:
+    """Return each transaction's code, and whether it has used its nonce."""
+    return {
+        done.receipt.transaction: (done.receipt.code, key != NOT_INDEXED)
+        for done, key in zip(effects.receipts, effects.receipt_keys, strict=True)
+    }

@@ -132,7 +132,7 @@ def _contents(
         if not seen.use(batch):
             return f"batch {batch.sequence} of {batch.origin.hex()} is already in the chain, or is outside its window"
         ids += [transaction.id for transaction in transactions]
-        size += sum(len(data) for data in batch.transactions)
+        size += sum(map(len, batch.transactions))
     if len(ids) > limits.BLOCK_TRANSACTIONS_MAX or size > limits.BLOCK_BYTES_MAX:
         return f"{len(ids)} transactions of {size} bytes are more than a block may hold"
     if header.transaction_root != transaction_root(ids):

@@ -12,7 +12,7 @@ from functools import cache
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochStart
-from p2pledger.chain.receipt import Executed, all_executed, effects_leaves, effects_root
+from p2pledger.chain.receipt import Executed, block_results, effects_root
 from p2pledger.chain.transaction import Transaction
 from p2pledger.execution import evidence, keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty, Outcome
@@ -254,8 +254,8 @@ class _Run:
         """
         if not hasattr(self.application, "closing_writes"):  # An application need not inherit from `Application`.
             return
-        self.state.withdraw(self._keep_lines(self.state.writes()))
-        writes = self.application.closing_writes(self.header, self.state.writes(), self.state)
+        self.state.withdraw(self._keep_lines(self.state.written))
+        writes = self.application.closing_writes(self.header, self.state.written, self.state)
         self._keep_lines(writes)
         self.state.apply(writes)
 
@@ -264,16 +264,16 @@ class _Run:
         logs = log_format_of(self.application)
         if logs is None:
             return []
-        found = {key: line for key in written if key.startswith(logs.prefixes) and (line := self.state.get(key))}
+        prefixes, get = logs.prefixes, self.state.get
+        found = {key: line for key in written if key.startswith(prefixes) and (line := get(key))}
         self.lines |= found
         return list(found)
 
     def effects(self) -> BlockEffects:
         """Finish the block and return its effects."""
         self.state.apply({keys.nonces(number): window.encode() for number, window in self.windows.items()})
-        writes = self.state.writes()
-        receipts = all_executed(self.header.height, self.outcomes)
-        leaves = effects_leaves([done.receipt for done in receipts], writes)
+        writes = self.state.written
+        receipts, leaves = block_results(self.header.height, self.outcomes, writes)
         root = effects_root(self.header, leaves)
         return BlockEffects(
             receipts, self.receipt_keys, writes, leaves, root, self.alarms, self.state.memory, self.lines

@@ -159,8 +159,13 @@ class BlockDraft(CachingView):
                 self._written.put(key, written)
         self.memory.drop(key for key, _ in undo)
 
+    @property
+    def written(self) -> dict[bytes, bytes | None]:
+        """The draft's own dict of changes, for reading until the next change."""
+        return self._written.values
+
     def writes(self) -> dict[bytes, bytes | None]:
-        """Return all the draft's changes."""
+        """Return a copy of the draft's changes."""
         return self._written.as_dict()
 
 

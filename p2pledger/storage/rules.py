@@ -27,6 +27,7 @@ from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
+from p2pledger.chain.receipt import position_of
 from p2pledger.consensus.journal import (
     BlockRecord,
     ClosedRecord,
@@ -491,7 +492,7 @@ def check_flush(flush: StateFlush, done: Height | None) -> None:
             "needs exactly one (account, nonce) index key"
         )
     floor = -1 if done is None else done
-    places = [(executed.receipt.height, executed.receipt.index) for executed in flush.receipts]
+    places = [*map(position_of, flush.receipts)]
     heights = [height for height, _ in flush.effects]
     for named, rows in (("receipts", places), ("effects", [(height, 0) for height in heights])):
         if rows and not (floor < min(rows)[0] and max(rows)[0] <= flush.height and len(set(rows)) == len(rows)):

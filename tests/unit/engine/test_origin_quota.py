@@ -56,8 +56,9 @@ class Court:
         """A block with one batch in which all end alike (None: decided before); the halvings afterwards."""
         batch = Batch(origin, 1, tuple(item.data for item in transactions), bytes(64))  # type: ignore[arg-type]
         uses_nonce = code not in {Code.E_UNKNOWN_SENDER, Code.E_NONCE}
-        receipts = [] if code is None else [executed(Height(1), i, t.id, code, ()) for i, t in enumerate(transactions)]
-        keys = [(1, t.body.nonce) if uses_nonce else NOT_INDEXED for t in transactions[: len(receipts)]]
+        run = [] if code is None else list(dict.fromkeys(transactions))  # A replay gets no second receipt.
+        receipts = [executed(Height(1), i, t.id, code, ()) for i, t in enumerate(run)]
+        keys = [(1, t.body.nonce) if uses_nonce else NOT_INDEXED for t in run]
         effects = BlockEffects(receipts, keys, {}, [], bytes(32), [])
         self.standing.judge(NOW, [(batch, transactions)], [arrived_ms], effects)
         return self.pool.halvings.get(origin, 0)

@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from p2pledger import USES_NATIVE
-from p2pledger.chain import transaction
+from p2pledger.chain import receipt, transaction
 from p2pledger.primitives import limits, merkle, native
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
@@ -28,7 +28,7 @@ NUMBERS = [-1, 2**64 - 1, *(2**bits - less for bits in (0, 7, 8, 16, 32, 63) for
 def test_an_installed_extension_passes_every_self_test() -> None:
     """Otherwise the tests below would compare Python with itself. If this fails, run `make native`."""
     chosen = [merkle.hash_each, merkle._fastest_root, transaction._fastest_parse]
-    chosen += [patches._fastest_apply, patches._fastest_between]
+    chosen += [patches._fastest_apply, patches._fastest_between, receipt._fastest_results]
     is_expected = USES_NATIVE and find_spec("p2pledger_native") is not None
     assert {one.__module__.startswith("p2pledger_native") for one in chosen} == {is_expected}
 
@@ -50,6 +50,33 @@ def test_hashes_and_roots_agree(prefix: bytes, items: list[bytes], copies: int) 
     items = items * copies
     assert merkle.hash_each(prefix, items) == merkle._hash_each(prefix, items)
     assert merkle.root_of_hashes(items) == merkle._root_of_hashes(items)
+
+
+UNSIGNED = st.sampled_from([number for number in NUMBERS if number >= 0])
+BLOBS = st.binary(max_size=3) | st.sampled_from([255, 256, 65_535, 65_536]).map(bytes)
+OUTCOMES = st.tuples(st.sampled_from(KEYS), UNSIGNED, st.lists(BLOBS, max_size=17).map(tuple))
+
+
+@given(UNSIGNED, st.lists(OUTCOMES, max_size=3), st.dictionaries(BLOBS, st.none() | BLOBS, max_size=17))
+def test_receipts_and_effects_leaves_agree(height, outcomes, writes) -> None:
+    found = receipt._fastest_results(height, outcomes, writes, receipt._CLASSES)
+    assert found == receipt._block_results(height, outcomes, writes)
+
+
+def test_results_agree_where_numbers_and_arrays_need_longer_encodings() -> None:
+    outcomes = [(KEYS[0], 0, (b"",) * 65_536), *[(KEYS[1], 0, ())] * 300]
+    writes = {number.to_bytes(2, "little"): b"" for number in range(65_536)}
+    found = receipt._fastest_results(1, outcomes, writes, receipt._CLASSES)
+    assert found == receipt._block_results(1, outcomes, writes)
+
+
+@pytest.mark.parametrize("odd", ["text", bytearray(b"x"), 7, None])
+@pytest.mark.parametrize("code", [0, -1, True, Code.E_DUP])
+def test_results_agree_if_a_contract_returns_other_types(odd, code) -> None:
+    """Nodes with and without the extension must compute the same root for a sloppy application too."""
+    for events, writes in (((odd,), {}), ((), {b"key": odd})):
+        outcomes = [(KEYS[0], code, events)]
+        assert receipt.block_results(1, outcomes, writes) == receipt._block_results(1, outcomes, writes)
 
 
 def wire(

@@ -4,6 +4,7 @@ import json
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -88,6 +89,15 @@ def test_wrong_ones_are_found_among_many(bad: set[int], way: str) -> None:
         several[number] = (several[number][0], b"another message", several[number][2])
     with checked_by(way):
         assert list(cofactored(several)) == [number not in bad for number in range(100)]
+
+
+@pytest.mark.slow
+def test_verdicts_stay_the_same_when_the_cache_of_decoded_keys_overflows() -> None:
+    """About half of all byte strings are points, and the extension keeps 25,000."""
+    check, count = good(1), 60_000 if signatures._native else 10
+    others = [(sha256(b"%d" % number).digest(), b"", bytes(64)) for number in range(count)]
+    assert list(cofactored([check, *others, check])) == [True, *[False] * count, True]
+    assert list(cofactored([check, (check[0], b"another message", check[2])])) == [True, False]
 
 
 def test_the_pinned_libsodium_needs_no_help() -> None:
