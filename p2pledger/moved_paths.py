@@ -813,7 +813,7 @@ NAMES: dict[str, str] = {
     "engine.peer_heights.Heads": "engine.peer_heights.PeerHeights",
     "engine.ports.Forgetting": "engine.ports.PruningStep",
     "engine.ports.Shelf": "engine.ports.StagingStore",
-    "engine.proposer.Pace": "engine.proposer.BlockSizeTarget",
+    "engine.proposer.Pace": "engine.pacing.BlockSizeTarget",
     "engine.proposer.Proposing": "engine.proposer.Proposer",
     "engine.retention.LettingGo": "engine.retention.RetentionEnforcer",
     "engine.signature_checks.Checker": "engine.signature_checks.SignatureChecker",

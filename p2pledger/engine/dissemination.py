@@ -17,6 +17,7 @@ from p2pledger.engine.gossip import BatchPool, PooledBatch, Router, Transmission
 from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.messages import BatchAnnounce, BatchPush, BatchRequest
 from p2pledger.engine.origin_quota import OriginQuota
+from p2pledger.engine.pacing import batch_pace
 from p2pledger.engine.ports import LedgerStore, PutBody
 from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.timers import Timers
@@ -83,6 +84,7 @@ class Dissemination:
         """The origin and size of each batch that is being verified."""
         self._overtaken: set[BatchId] = set()
         self._sealed_ms = 0
+        self._timeout_ms = founding.parameters.timeout_ms
         self.rounds = RoundTime()
         """How long our own batches take to be ordered."""
         self.ordered_ms = 0
@@ -100,6 +102,8 @@ class Dissemination:
         self._voters = self.origins = frozenset(member.node for member in charter.validators.members)
         self._seated |= self._voters
         self.rounds = RoundTime(charter.rules >= ADAPTIVE_FROM_VERSION)
+        self._timeout_ms = charter.parameters.timeout_ms
+        self._mempool.share_with(len(self._voters))
         self.pool.origins = len(self.origins)
         self.quota.follow(charter.parameters.drift_ms)
         for key, pooled in list(self.pool.batches.items()):
@@ -153,17 +157,18 @@ class Dissemination:
     def seal_due(self) -> Iterator[EngineEffect]:
         """Turn waiting transactions into batches and push them, if it is time to.
 
-        A batch is closed at once if none of ours is in flight. Otherwise it is closed once per block, at 200
-        transactions, or after a delay, because a small batch costs almost as much as a large one and would wait for the
-        next block anyway.
+        A batch is closed at once if none of ours is in flight. Otherwise it is closed once per block, or at the size or
+        delay of `batch_pace`, because a small batch costs almost as much as a large one and would wait for the next
+        block anyway.
         """
         mempool, is_cued, self._is_cued = self._mempool, self._is_cued, False
         while len(mempool) and self._me in self.origins and not self.pool.is_full(self._me):
-            due_ms = mempool.oldest_ms + limits.BATCH_SEAL_MS
+            size, delay_ms = batch_pace(mempool.batched, self.rounds, self._timeout_ms)
+            due_ms = mempool.oldest_ms + delay_ms
             if self.rounds.is_network_bound:  # The next block does not wait for the one in flight, so neither do we.
                 due_ms = min(due_ms, self._sealed_ms + self.rounds.latest_ms // BATCHES_PER_ROUND)
             is_idle = len(self._own_unordered) <= BATCHES_IN_FLIGHT_IDLE
-            is_ripe = len(mempool) >= limits.BATCH_SEAL_TRANSACTIONS or due_ms <= self._timers.monotonic_ms
+            is_ripe = len(mempool) >= size or due_ms <= self._timers.monotonic_ms
             if not (is_idle or is_cued or is_ripe):
                 self._timers.at("seal", due_ms)
                 return
@@ -343,8 +348,7 @@ class Dissemination:
             self.rounds.record(self.ordered_ms - max(own_ms))
         self._note_overtaken(ordered)
         for _, transactions in bodies:
-            for transaction in transactions:
-                self._mempool.decided(transaction.body.sender, transaction.body.nonce)
+            self._mempool.all_decided(transactions)
         self._mempool.block_decided(self._timers.monotonic_ms)
         self._drop_dead()
 

@@ -1,8 +1,9 @@
 """The mempool: transactions that this node has accepted but not yet put into a batch, limited in number and size."""
 
 from collections import deque
+from collections.abc import Iterable
 
-from p2pledger.chain.transaction import Transaction
+from p2pledger.chain.transaction import Transaction, sender_and_nonce
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce, TransactionId
@@ -13,6 +14,9 @@ queue.
 """
 UNDECIDED_LEAST = 1_000
 """The number of pending transactions that is always allowed, however slow or idle the chain has been."""
+UNDECIDED_SHARED = 2 * limits.BLOCK_TRANSACTIONS_MAX
+"""A small consortium's nodes always allow their shares of this many, so that a sudden load can fill large blocks."""
+_SHARES_LEAST = 4
 _RATE_MS = 500
 
 
@@ -35,7 +39,7 @@ class Mempool:
         self._decided = 0
         """The number of our transactions committed since the throughput was last measured."""
         self._rate_at_ms = 0
-        self._undecided_now_max = UNDECIDED_LEAST
+        self._undecided_least = self._undecided_now_max = UNDECIDED_LEAST
         self.oldest_ms = 0
 
     def limit(self, transactions_max: int, bytes_max: int) -> None:
@@ -43,12 +47,22 @@ class Mempool:
         self._transactions_max, self._bytes_max = transactions_max, bytes_max
         self._undecided_max = 4 * transactions_max
 
+    def share_with(self, validators: int) -> None:
+        """Set the number of pending transactions that is always allowed, for a consortium of this size."""
+        self._undecided_least = max(UNDECIDED_SHARED // max(validators, _SHARES_LEAST), UNDECIDED_LEAST)
+        self._undecided_now_max = max(self._undecided_now_max, min(self._undecided_least, self._undecided_max))
+
     def __len__(self) -> int:
         return len(self._waiting)
 
     @property
     def bytes_waiting(self) -> int:
         return self._bytes
+
+    @property
+    def batched(self) -> int:
+        """The number of transactions that have left in batches, and are not committed yet."""
+        return max(0, len(self._taken) - len(self._waiting))
 
     def add(self, transaction: Transaction, now_ms: int, steps: int = 0) -> bool:
         """Add a validated transaction. Return False if the same transaction is already pending.
@@ -120,12 +134,18 @@ class Mempool:
             if self._metered:
                 self._steps -= self._metered.pop((sender, nonce), 0)
 
+    def all_decided(self, transactions: Iterable[Transaction]) -> None:
+        """Call `decided` for each transaction of a committed batch. Most were submitted to other nodes."""
+        if self._taken:
+            for sender, nonce in filter(self._taken.__contains__, map(sender_and_nonce, transactions)):
+                self.decided(sender, nonce)
+
     def block_decided(self, now_ms: int) -> None:
         """Update the measured throughput after a block, which determines how many transactions may be pending."""
         passed_ms = now_ms - self._rate_at_ms
         if passed_ms >= _RATE_MS:
             ahead = UNDECIDED_S * 1000 * self._decided // passed_ms
-            self._undecided_now_max = min(max(ahead, UNDECIDED_LEAST), self._undecided_max)
+            self._undecided_now_max = min(max(ahead, self._undecided_least), self._undecided_max)
             self._decided, self._rate_at_ms = 0, now_ms
 
     def forget(self) -> None:

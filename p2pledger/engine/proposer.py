@@ -10,6 +10,7 @@ from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, Dissemination
 from p2pledger.engine.empty_blocks import EmptyBlockAllowance
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.pacing import PARTS_OF_TIMEOUT, BlockSizeTarget
 from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.proposals import (
     OriginWindows,
@@ -24,63 +25,10 @@ from p2pledger.engine.proposals import (
 from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.sealing import SealPolicy
 from p2pledger.engine.timers import Timers
-from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BlockHash, Height
 
 Tell = Callable[[replica_event.Event], Iterator[EngineEffect]]
 FindHeader = Callable[[Height, BlockHash], Header | None]
-
-
-PARTS_OF_TIMEOUT = 2
-"""A block that takes more than half the view change timeout is too large."""
-
-
-class BlockSizeTarget:
-    """The target size of our next blocks, adjusted so that each block takes at most `time_ms`.
-
-    On a slow machine under overload, full blocks would take longer than the timeout and cause view changes although
-    nobody is faulty. The target falls by half and rises by a quarter. It is local policy, and no vote depends on it.
-
-    While rounds only wait for the network, the target rises further, up to the most that a block may hold.
-    """
-
-    def __init__(self, time_ms: int, rounds: RoundTime | None = None) -> None:
-        self.rounds = rounds or RoundTime()
-        self.built_ms = 0
-        """When we last proposed a block."""
-        self.transactions = limits.BLOCK_TRANSACTIONS_TARGET
-        self._time_ms = time_ms
-        self._open: dict[Height, tuple[int, int]] = {}
-        """The size and time of each block that we have proposed but not executed, by ascending height."""
-        self._since_ms = 0
-        """When the first of those blocks was built, or when its parent was executed if that was later."""
-
-    def built(self, height: Height, transactions: int, now_ms: int) -> None:
-        """Record that we are proposing a block."""
-        if not self._open:
-            self._since_ms = now_ms
-        self._open[height], self.built_ms = (transactions, now_ms), now_ms
-
-    def forget(self) -> None:
-        """Forget the proposed blocks, which may never be executed after a view change."""
-        self._open.clear()
-        self.rounds.forget()
-
-    def executed(self, height: Height, now_ms: int) -> None:
-        """Record that all blocks up to a height are executed, and adjust the target by how long they took."""
-        blocks = [self._open.pop(one) for one in list(self._open) if one <= height]
-        if not blocks:
-            return
-        done = [transactions for transactions, _ in blocks]
-        self.rounds.record(now_ms - blocks[-1][1])
-        took_ms, self._since_ms = (now_ms - self._since_ms) // len(done), now_ms
-        if took_ms > self._time_ms:
-            self.transactions = max(min(max(done), self.transactions) // 2, limits.BLOCK_TRANSACTIONS_LEAST)
-        elif self.transactions > limits.BLOCK_TRANSACTIONS_TARGET and not self.rounds.is_network_bound:
-            self.transactions = max(self.transactions * 4 // 5, limits.BLOCK_TRANSACTIONS_TARGET)
-        elif 2 * max(done) > self.transactions:
-            most = limits.BLOCK_TRANSACTIONS_MAX if self.rounds.is_network_bound else limits.BLOCK_TRANSACTIONS_TARGET
-            self.transactions = min(self.transactions * 5 // 4, most)
 
 
 class Proposer:
@@ -223,7 +171,7 @@ class Proposer:
         if chosen is None:
             return
         if chosen.batches:
-            ripe_ms = chosen.batches[0].held_since_ms + limits.BLOCK_DELAY_MS
+            ripe_ms = chosen.batches[0].held_since_ms + self._pace.delay_ms
             if self._pace.rounds.is_network_bound:  # Spread the window's blocks evenly over one round.
                 spacing_ms = self._pace.rounds.latest_ms // self._replica.parameters.window
                 ripe_ms = min(ripe_ms, self._pace.built_ms + spacing_ms)

@@ -22,10 +22,13 @@ EXPIRY_AHEAD_MS_MAX = 24 * 3600 * 1000
 BATCH_TRANSACTIONS_MAX = 500
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_SEAL_TRANSACTIONS = 200
+"""The size at which a batch is sent without waiting. Under heavy load it grows (`engine/pacing.py`)."""
 BATCH_SEAL_MS = 100
-"""The longest that transactions wait to be batched while their node's previous batch is still unordered."""
+"""How long transactions wait to be batched while their node's previous batch is still unordered. Longer under load."""
 BLOCK_TRANSACTIONS_MAX = 5_000
 BLOCK_TRANSACTIONS_TARGET = 1_000
+BLOCK_TRANSACTIONS_BUSY = 3_000
+"""The size to which blocks grow on busy machines. One above CHECKPOINT_TRANSACTIONS would enlarge the flushes."""
 BLOCK_TRANSACTIONS_LEAST = 200
 """The smallest block size to which a slow primary reduces its target when blocks take too long."""
 BLOCK_BYTES_MAX = 2 * 1024 * 1024
@@ -40,7 +43,7 @@ on top, they still fit in one block, so a correct node's batch always does.
 POOL_STEPS_MAX = 3 * BLOCK_STEPS_MAX
 """The steps at which one origin's share of the batch pool is full. This bounds how long it can delay the others."""
 BLOCK_DELAY_MS = 100
-"""The longest that batches wait for the previous block to execute, or for other batches to be verified."""
+"""How long batches wait for the previous block to execute, or for other batches to be verified. Longer under load."""
 QUIET_MS = 50
 """The idle time after a block with transactions before an empty block publishes its roots. Longer under load."""
 ORIGIN_WINDOW = 1024

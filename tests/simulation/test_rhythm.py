@@ -25,6 +25,7 @@ class Timed(World):
         self.given: dict[tuple[int, bytes], int] = {}
         self.took_ms: list[int] = []
         self.batches: dict[int, int] = {}
+        self.sizes: set[int] = set()
         super().__init__(1, 4, Faults(delay_ms=(hop_ms, hop_ms)), parameters=Parameters())
 
     def give(self, index: int) -> None:
@@ -32,6 +33,7 @@ class Timed(World):
 
     def executed(self, node: SimNode, effect: BlockExecuted) -> None:
         super().executed(node, effect)
+        self.sizes.add(len(effect.receipts))
         if effect.receipts:
             self.batches[effect.height] = len(node.engine.executor.last.batches)
         keys = [(node.index, done.receipt.transaction) for done in effect.receipts]
@@ -75,6 +77,21 @@ def test_across_regions_a_light_load_takes_little_more_than_its_four_hops() -> N
     world = LoadedWorld(4, 100)
     world.load(100)
     assert median(world.latencies_ms) <= 4 * 50 + 150 / 4
+
+
+def test_blocks_grow_with_the_load_and_shrink_after_it() -> None:
+    """Nearby validators, with all sizes divided by 100: the usual block has 10 transactions."""
+    with scaled_limits(100):
+        world = Timed(hop_ms=10)
+        for number in range(600):
+            world.at(START_MS + number // 3, partial(world.give, number % 4))
+        world.run_until(START_MS + 2_000)
+        assert len(world.took_ms) == 600 and max(world.sizes) >= limits.BLOCK_TRANSACTIONS_BUSY
+        for number in range(4):
+            world.at(number * 500, partial(world.give, number))
+        world.run_until(world.now + 2_000)
+    assert sorted(world.took_ms[600:]) == [30, 40, 40, 40]
+    assert not any(node.engine.view_changes for node in world.nodes)
 
 
 def test_across_regions_blocks_grow_until_they_are_full() -> None:

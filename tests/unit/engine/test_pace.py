@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from p2pledger.engine.mempool import UNDECIDED_LEAST, Mempool
-from p2pledger.engine.proposer import BlockSizeTarget
+from p2pledger.engine.pacing import BlockSizeTarget, batch_pace
 from p2pledger.engine.round_time import RoundTime
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -42,12 +42,41 @@ def test_blocks_that_are_under_way_together_are_timed_from_one_to_the_next() -> 
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET, "nothing was under way before it was built"
 
 
-@pytest.mark.parametrize(("idle_ms", "loaded_ms", "size"), [(150, 200, 5_000), (150, 300, 1_000), (10, 12, 1_000)])
-def test_blocks_outgrow_the_target_only_while_rounds_wait_for_the_network(idle_ms, loaded_ms, size) -> None:
+@pytest.mark.parametrize(("idle_ms", "loaded_ms", "size"), [(150, 200, 5_000), (150, 300, 1_000), (10, 12, 3_000)])
+def test_full_blocks_outgrow_the_target_if_they_are_quick_or_wait_for_the_network(idle_ms, loaded_ms, size) -> None:
     pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive=True))
     timed(pace, 1, 1, idle_ms)
     assert [timed(pace, height, pace.transactions, loaded_ms) for height in range(2, 20)][-1] == size
     assert [timed(pace, height, pace.transactions, TIME_MS) for height in range(20, 40)][-1] == 1_000
+
+
+@pytest.mark.parametrize(("us_each", "size"), [(50, 3_000), (125, 2_000), (400, 1_000)])
+def test_on_busy_machines_a_block_grows_to_a_quarter_of_the_timeout_and_shrinks_with_the_load(us_each, size) -> None:
+    pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive=True))
+    timed(pace, 1, 1, 10)
+    for height in range(2, 20):
+        timed(pace, height, pace.transactions, pace.transactions * us_each // 1_000)
+    assert pace.transactions == size
+    assert [timed(pace, height, 100, 20) for height in range(20, 26)][-1] == BLOCK_TRANSACTIONS_TARGET
+
+
+@pytest.mark.parametrize(("ahead", "delay_ms"), [(0, 100), (500, 100), (1_000, 200), (5_000, 250)])
+def test_a_block_waits_longer_to_fill_only_behind_much_work(ahead, delay_ms) -> None:
+    pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive=True))
+    pace.built(Height(1), ahead, 0)
+    assert pace.delay_ms == delay_ms
+    pace.executed(Height(1), 10)
+    assert pace.delay_ms == 100
+
+
+@pytest.mark.parametrize(
+    ("in_flight", "timeout_ms", "expected"),
+    [(200, 1_000, (200, 100)), (300, 1_000, (300, 150)), (9_000, 8_000, (500, 250)), (9_000, 200, (500, 100))],
+)
+def test_a_batch_grows_with_the_transactions_ahead_of_it(in_flight, timeout_ms, expected) -> None:
+    """Up to the size that all releases accept. Protocol versions 1 and 2 keep their pacing."""
+    assert batch_pace(in_flight, RoundTime(is_adaptive=True), timeout_ms) == expected
+    assert batch_pace(in_flight, RoundTime(), timeout_ms) == (200, 100)
 
 
 def test_a_block_that_was_lost_is_forgotten() -> None:
@@ -61,11 +90,12 @@ def test_a_block_that_was_lost_is_forgotten() -> None:
 
 
 @given(blocks=st.lists(st.tuples(st.integers(0, 5_000), st.integers(0, 3_000))))
-def test_the_size_stays_within_its_bounds(blocks: list[tuple[int, int]]) -> None:
-    pace = BlockSizeTarget(TIME_MS)
+@pytest.mark.parametrize(("is_adaptive", "most"), [(False, BLOCK_TRANSACTIONS_TARGET), (True, 5_000)])
+def test_the_size_stays_within_its_bounds(is_adaptive: bool, most: int, blocks: list[tuple[int, int]]) -> None:
+    pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive))
     for height, (transactions, took_ms) in enumerate(blocks, 1):
         timed(pace, height, transactions, took_ms)
-        assert BLOCK_TRANSACTIONS_LEAST <= pace.transactions <= BLOCK_TRANSACTIONS_TARGET
+        assert BLOCK_TRANSACTIONS_LEAST <= pace.transactions <= most
 
 
 def filled(pool: Mempool, count: int) -> None:
@@ -102,6 +132,15 @@ def test_a_slow_chain_leaves_the_least() -> None:
         pool.add(transaction(0, nonce), 0)
     with pytest.raises(Rejected):
         pool.demand_room()
+
+
+@pytest.mark.parametrize(("validators", "room"), [(1, 2_500), (4, 2_500), (7, 1_428), (10, 1_000), (50, 1_000)])
+def test_a_small_consortium_has_room_for_a_sudden_load_however_idle_it_was(validators, room) -> None:
+    pool = Mempool()
+    pool.share_with(validators)
+    assert pool.room == room
+    pool.block_decided(60_000)
+    assert pool.room == room
 
 
 def test_who_sends_many_leaves_room_for_who_sends_one() -> None:
