@@ -91,6 +91,13 @@ class BackupFolder:
         keys = Backups(self.keys).sets() if self.keys.is_dir() else []
         return [one for one in keys if (self.root / "vault" / one.path.name).exists()]
 
+    def lacks_newest_key(self) -> bool:
+        """Return whether the vault backup that was made with the newest backup is here, but its key is not."""
+        verdict = verdict_of(self.chosen(None))
+        if verdict is None or not any((self.root / "vault").glob(f"{verdict.vault_set}.*")):
+            return False
+        return all(one.set_id.hex() != verdict.vault_set for one in self.vault_sets())
+
 
 @dataclass(frozen=True, slots=True)
 class MemberBackup:
@@ -225,6 +232,15 @@ def no_vault_keys(source: BackupFolder) -> str:
     return (
         f"{source.keys} has no key for any backup in {source.root / 'vault'}. If the keys were kept elsewhere, name "
         "their folder with --keys. If an erasure or --keep has destroyed them, use a newer copy of the backup"
+    )
+
+
+def only_older_vault_keys(source: BackupFolder) -> str:
+    """Say that only an outdated vault can be restored from a folder."""
+    return (
+        f"{source.keys} has keys only for older backups of the vault, so the newest records may be missing. If the "
+        "newest key was kept elsewhere, name its folder with --keys. If an erasure has destroyed it, use a newer copy "
+        "of the backup"
     )
 
 

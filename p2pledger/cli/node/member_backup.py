@@ -1,5 +1,6 @@
 """`p2pledger member backup`, `drill`, `restore` and `losses`: one backup for a member's node, vault and gateways."""
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -88,11 +89,21 @@ def backup(
         raise StoreError(
             f"the backup is incomplete: {'; '.join(made.problems)}. {older}. Back up again after the repair"
         )
-    say(f"Backup verified. To rehearse a restore, run 'p2pledger member drill {folder}'.")
+    _say_what_next(target)
+
+
+def _say_what_next(target: "BackupFolder") -> None:
+    """Say how to rehearse a restore, and which keys must stay off tapes."""
+    inside = target.root / "keys"
+    options = [] if target.keys == inside else ["--keys", str(target.keys)]
+    drill_command = shlex.join(["p2pledger", "member", "drill", str(target.root), *options])
+    say(f"Backup verified. To rehearse a restore, run '{drill_command}'.")
     say(
         f"If you copy it to tape, leave out {target.keys}: an erasure must be able to destroy every copy of those "
         "keys. The vault cannot be restored without them, so that folder must be at another site (--keys)."
     )
+    if options and inside.is_dir():
+        say(f"warning: earlier backups kept their keys in {inside}. Leave that folder out of tapes too.")
 
 
 @click.command()
@@ -133,6 +144,8 @@ def drill(
     chosen = source.chosen(name).name
     if not source.vault_sets():
         raise InvalidInput(member_backup.no_vault_keys(source))
+    if source.lacks_newest_key():
+        say(f"warning: {member_backup.only_older_vault_keys(source)}.")
     if scratch is not None:
         make_folder(scratch)
     with tempfile.TemporaryDirectory(prefix="drill-", dir=scratch) as root, step_progress_bar() as progress:
@@ -192,8 +205,10 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
         *member_backup.put_into_service(source, root, name),
         "Make sure that the old machine is permanently off. Two nodes with one key count as a Byzantine validator.",
         "Run 'p2pledger start --accept-resign-risk' once. Never do this at more than f members at a time.",
-        "When the node has caught up, run 'p2pledger vault serve'. It repeats the erasures since the backup.",
+        "When the node has caught up, start the vault service ('p2pledger vault serve').",
         "Run 'p2pledger vault repair --restore' to fetch newer records from your replicas, if you have any.",
+        "Run 'p2pledger erase recheck', which repeats the erasures since the backup, and 'p2pledger access emergency "
+        "anchor'.",
         "Run 'p2pledger member losses'. New patients are not enrolled until those on the chain are accounted for.",
         "If you import identifiers, run 'p2pledger identity import-identifiers' with today's whole table. Only then "
         "start the gateways.",
@@ -207,6 +222,8 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
             f"warning: the vault was NOT restored: {member_backup.no_vault_keys(source)}. In either case, delete "
             f"{root} and restore again. Otherwise only your replicas or your bucket have the records."
         )
+    elif source.lacks_newest_key():
+        say(f"warning: {member_backup.only_older_vault_keys(source)}. In either case, delete {root} and restore again.")
     say(f"Lost, if newer than {moment(member_backup.made_ms(source.chosen(name)))}:")
     say("\n".join(f"- {one.what}: {one.remedy}" for one in ALL_KINDS))
     done = "Restored." if has_vault else "Restored, except for the vault."

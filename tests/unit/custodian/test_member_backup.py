@@ -241,6 +241,19 @@ def test_an_off_site_copy_restores_after_the_site_is_lost(home, tmp_path):
     assert Home.load(tmp_path / "rest", {}).office().box.public == home.card.box and not (tape / "keys").exists()
 
 
+def test_keys_that_have_moved_to_another_site_are_not_overlooked(home, tmp_path):
+    """The first folder still opens the older vault backups, so a restore without --keys seems to work."""
+    backups, keys = tmp_path / "backups", tmp_path / "other-site"
+    back_up(home, backups)
+    advice = run("member", "backup", "--to", backups, "--keys", keys, "--home", home.layout.root).stderr
+    assert f"'p2pledger member drill {backups} --keys {keys}'" in advice
+    assert f"earlier backups kept their keys in {backups / 'keys'}" in advice
+    for command in ("drill", "restore"):
+        without = run("member", command, backups, "--home", tmp_path / f"{command}-older").stderr
+        assert "keys only for older backups" in without
+    assert "warning" not in run("member", "restore", backups, "--keys", keys, "--home", tmp_path / "new").stderr
+
+
 def test_a_backup_has_the_files_that_the_settings_name_and_distrusts_one_from_the_future(home, tmp_path):
     backups, root = tmp_path / "backups", home.layout.root
     (root / "lists").mkdir()
