@@ -3,6 +3,9 @@
 import re
 import shlex
 from pathlib import Path
+from textwrap import dedent
+
+_FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
 class Guide:
@@ -16,7 +19,16 @@ class Guide:
 
     def blocks(self, heading, language):
         """Return the fenced code blocks under a heading."""
-        return re.findall(rf"^```{language}\n(.*?)^```", self.section(heading), re.MULTILINE | re.DOTALL)
+        return [text for kind, text in self.fenced(heading) if kind == language]
+
+    def fenced(self, heading):
+        """Return the language and the text of each fenced code block under a heading, also of those in lists."""
+        return [(kind, dedent(text)) for kind, text in _FENCED.findall(self.section(heading))]
+
+    def count_blocks(self):
+        """Count the code blocks of the whole page, fenced or indented."""
+        prose, fenced = _FENCED.subn("", self._text)
+        return fenced + len(re.findall(r"\n\n {4}", prose))
 
     def commands(self, heading):
         """Return the arguments of the p2pledger commands under a heading, up to any pipe."""

@@ -20,12 +20,16 @@ MACHINES = {"one": "10.0.0.1", "two": "10.0.0.2", "db1": "10.0.0.3", "db2": "10.
 _AT_THE_BALANCER = ("fhir", "vault", "adt", "login", "upstream", "s3")
 
 
-def create(folder):
-    """Create the bridge, the host names, and `tls.pem` for all of them, which this system then trusts."""
+def create_bridge():
     sh("ip", "link", "set", "lo", "up")
     sh("ip", "link", "add", "lan", "type", "bridge")
     sh("ip", "address", "add", f"{BALANCER}/24", "dev", "lan")
     sh("ip", "link", "set", "lan", "up")
+
+
+def create(folder):
+    """Create the bridge, the host names, and `tls.pem` for all of them, which this system then trusts."""
+    create_bridge()
     hosts = {**dict.fromkeys(_AT_THE_BALANCER, BALANCER), **MACHINES}
     lines = ["127.0.0.1 localhost", *(f"{address} {name}.{DOMAIN} {name}" for name, address in hosts.items())]
     lines.append(f"{BALANCER} ledger.lakeside.example ledger.hill.example")
@@ -43,7 +47,7 @@ def create(folder):
 class Machine:
     """A host with its own address, name and /var/lib, and the services that run on it."""
 
-    def __init__(self, name, folder):
+    def __init__(self, name, folder, address=None):
         self.name, self.host, self._folder = name, f"{name}.{DOMAIN}", folder / name
         self.services: dict[str, Daemon] = {}
         self._folder.mkdir()
@@ -54,7 +58,7 @@ class Machine:
         sh("ip", "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", self._holder.pid)
         sh("ip", "link", "set", name, "master", "lan", "up")
         with self.entered():
-            sh("ip", "address", "add", f"{MACHINES[name]}/24", "dev", "eth0")
+            sh("ip", "address", "add", f"{address or MACHINES[name]}/24", "dev", "eth0")
             sh("ip", "link", "set", "eth0", "up")
 
     def path(self, inside):

@@ -1,0 +1,1 @@
+"""The operators' guides, followed word for word on machines that are Linux namespaces."""

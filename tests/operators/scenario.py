@@ -1,0 +1,172 @@
+"""Four members found a consortium. City Hospital stores records, loses its site, is restored, and moves."""
+
+import compileall
+import shutil
+from functools import partial
+
+import trio
+from anycorn.config import Config
+from starlette.applications import Starlette
+from starlette.routing import Mount
+
+from p2pledger.demo.issuer import Issuer
+from p2pledger.demo.r4_server import R4Server
+from p2pledger.http.server import serve_at
+from tests.hospital.two_machines import network
+from tests.namespaces import issue_certificate, sh
+from tests.operators import procedures
+from tests.operators.hosts import ROOT, Host
+from tests.operators.members import HOME, NAMES, Operator
+from tests.operators.pages import unused_blocks
+from tests.operators.records import CHART, Records
+from tests.orders.processes import Daemon, note
+
+_ADDRESSES = {
+    **{f"ledger.{member}.example": f"10.0.0.{number}" for number, member in enumerate(NAMES, start=1)},
+    "ledger2.city.example": "10.0.0.5",
+    "laptop": "10.0.0.6",
+    "login.city.example": network.BALANCER,
+    "fhir.internal": network.BALANCER,
+    "localhost": "127.0.0.1",
+}
+EARLY, LATE = "before-the-backup", "after-the-backup"
+
+
+class Region:
+    """The network, City Hospital's identity provider and FHIR server, and the machines that are switched on."""
+
+    def __init__(self, folder):
+        self._folder, self.hosts = folder, []
+        network.create_bridge()
+        (folder / "hosts").write_text("".join(f"{address} {name}\n" for name, address in _ADDRESSES.items()))
+        sh("mount", "--bind", folder / "hosts", "/etc/hosts")
+        sh("mount", "-t", "tmpfs", "none", "/etc/ssl/certs")
+        pem = folder / "tls.pem"
+        issue_certificate("/etc/ssl/certs/ca-certificates.crt", pem, "login.city.example")
+        self.issuer = Issuer("https://fhir.city.example/r4")
+        self.issuer.url = "https://login.city.example/realms/staff"
+        provider = Starlette(routes=[Mount("/realms/staff", self.issuer.app())])
+        self._serve("provider", provider, 443, certfile=str(pem), keyfile=str(pem))
+        self._serve("upstream", R4Server([CHART]).app(), 8080)
+
+    def _serve(self, name, app, port, **settings):
+        config = Config.from_mapping(bind=f"{network.BALANCER}:{port}", **settings)
+        Daemon(partial(trio.run, serve_at, app, config), self._folder / f"{name}.log")
+
+    def install(self, name, host_name):
+        """Switch on a new machine. As in real life, the account p2pledger has another id on each."""
+        self.hosts.append(Host(name, _ADDRESSES[host_name], self._folder, account_id=900 + len(self.hosts)))
+        return self.hosts[-1]
+
+    def operator(self, member, name, host_name):
+        operator = Operator(member, self.install(name, host_name))
+        procedures.prepare_shell(operator)
+        return operator
+
+
+def run(folder):
+    compileall.compile_dir(ROOT / "p2pledger", quiet=1)  # The account cannot, and would compile for every command.
+    region = Region(folder)
+    try:
+        follow_the_guides(region)
+    finally:
+        ended = [service for host in region.hosts for service in host.cut_power()]
+    assert not ended, f"these services have ended by themselves: {ended}"
+    assert not unused_blocks()
+
+
+def follow_the_guides(region):
+    city, *others = (region.operator(member, member, f"ledger.{member}.example") for member in NAMES)
+    found(city, others)
+    set_up(city, others)
+    records = Records(city.host, region.install("laptop", "laptop"), region.issuer)
+    back_up(city, records)
+    city = lose_and_restore(region, city, records)
+    city = move(region, city, records)
+    restore_vault_alone(city)
+    for operator in (city, others[0]):
+        procedures.await_doctor(operator)
+
+
+def found(city, others):
+    procedures.create_keys(city, others)
+    procedures.assemble_genesis(city, others)
+    procedures.sign_genesis(city, others)
+    procedures.start_nodes([city, *others])
+
+
+def set_up(city, others):
+    for operator in (city, *others):
+        procedures.open_ports(operator)
+        procedures.publish_addresses(operator)
+    procedures.name_replica(city)
+    procedures.start_gateway(city)
+    for operator in (city, others[0]):
+        procedures.make_first_backup(operator)
+        procedures.await_doctor(operator)
+
+
+def back_up(city, records):
+    """Leave one record in the off-site copy, and another only in the vault and its replica."""
+    records.store(EARLY)
+    assert records.from_vault(EARLY) == [EARLY]
+    records.read_through_gateway(city.host)
+    procedures.back_up(city)
+    sh("cp", "-a", city.host.path("/mnt/backup"), city.host.path("/mnt/tape"))
+    assert procedures.count_drilled_records(city) == 1
+
+
+def lose_and_restore(region, lost, records):
+    """Only the tape and the other site's folder survive. The new machine gets the old one's address."""
+    backed_up = vault_of(lost)
+    records.store(LATE)
+    stored = vault_of(lost)
+    note("--- City Hospital's site is lost")
+    assert not lost.host.cut_power()
+    city = region.operator("city", "restored", "ledger.city.example")
+    lost.host.path("/mnt/tape").rename(city.host.path("/mnt/backup"))
+    lost.host.path("/mnt/other-site").rename(city.host.path("/mnt/other-site"))
+
+    def check_restored_vault():
+        assert vault_of(city) == backed_up != stored
+
+    procedures.restore(city, check_restored_vault)
+    assert vault_of(city) == stored
+    require_service(city, records)
+    return city
+
+
+def move(region, old, records):
+    """The new machine has another name and address, and nobody else changes a setting."""
+    city = region.operator("city", "moved", "ledger2.city.example")
+    stored = vault_of(old)
+    procedures.move(old, city)
+    assert not [*old.host.path("/var/lib").iterdir(), *old.host.cut_power()]
+    assert vault_of(city) == stored
+    require_service(city, records)
+    return city
+
+
+def require_service(city, records):
+    assert records.from_vault(LATE) == [LATE, EARLY]
+    records.read_through_gateway(city.host)
+    procedures.back_up(city)
+
+
+def restore_vault_alone(city):
+    stored = vault_of(city)
+
+    def lose_vault():
+        for folder in city.host.path(HOME / "vault" / "objects").iterdir():
+            shutil.rmtree(folder)
+        assert vault_of(city) != stored
+
+    procedures.back_up_vault(city, lose_vault)
+    assert vault_of(city) == stored
+
+
+def vault_of(operator):
+    """Return the files in the member's own vault. A read proves nothing about them, because a replica may serve it."""
+    vault = operator.host.path(HOME / "vault")
+    files = [*vault.glob("objects/**/*"), *vault.glob("manifests/**/*")]
+    return {file.relative_to(vault): file.read_bytes() for file in files if file.is_file()}
