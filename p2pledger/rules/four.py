@@ -16,7 +16,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed import readers
 from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
 from p2pledger.health.policies import named_purposes
-from p2pledger.health.policies.steps import steps_of_requests
+from p2pledger.health.policies.steps import has_hooks, steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
@@ -37,6 +37,8 @@ class FourthApplication(three.ThirdApplication):
 
     def steps_by_state(self, transactions: Iterable[Transaction], state: StateView) -> int:
         """Return the most steps of the policies and conditions that judge the access requests among these."""
+        if not has_hooks(None, state):
+            return 0
         return steps_of_requests(self._requests_in(transactions), state)
 
     def _requests_in(self, transactions: Iterable[Transaction]) -> Iterator[tuple[AccessRequest, AccountKey]]:

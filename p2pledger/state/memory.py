@@ -68,7 +68,7 @@ class StateCache:
         "_filtering",
         "_large",
         "_large_bytes",
-        "_scanned",
+        "_watched",
         "derived",
         "get",
         "values",
@@ -86,8 +86,8 @@ class StateCache:
         """The derived values that depend only on the matching rows under each prefix."""
         self._large: dict[Place, int] = {}
         self._large_bytes = 0
-        self._scanned: dict[int, set[int]] = {}
-        """The lengths of the scanned prefixes, by their first byte."""
+        self._watched: dict[int, set[int]] = {}
+        """The first bytes of all keys on which derived values depend, each with the lengths of its scanned prefixes."""
 
     def read_by(self, read: Get) -> None:
         """Use `read` for cache misses from now on. It must read the same state."""
@@ -96,32 +96,23 @@ class StateCache:
     def note(self, writes: Writes) -> None:
         """Cache these writes, and drop the derived values that depend on them."""
         self.values.update(writes)
-        if not self._depending.keys().isdisjoint(writes):
-            for key in writes:
-                self._forget(key)
-        scanned = self._scanned
-        if scanned:
-            for key in writes:
-                if key[0] in scanned:
-                    self._forget_lists(key)
-                    self._forget_filtered(key, writes[key])
+        watched = self._watched
+        for key in writes:
+            if key[0] in watched:
+                self._forget_readers(key, writes[key])
 
     def drop(self, keys: Iterable[bytes]) -> None:
         """Evict these keys, and the derived values that depend on them."""
         for key in keys:
             self.values.pop(key, None)
-            self._forget(key)
-            if key[0] in self._scanned:
-                self._forget_lists(key)
-                self._forget_filtered(key, _UNKNOWN)
+            if key[0] in self._watched:
+                self._forget_readers(key, _UNKNOWN)
 
-    def _forget_lists(self, key: bytes) -> None:
-        for length in self._scanned.get(key[0], ()):
+    def _forget_readers(self, key: bytes, value: bytes | None) -> None:
+        """Drop the derived values that have read a key, have scanned over it, or have a filter that it now passes."""
+        self._forget(key)
+        for length in self._watched[key[0]]:
             self._forget(key[:length])
-
-    def _forget_filtered(self, key: bytes, value: bytes | None) -> None:
-        """Drop the derived values whose filter a row now passes. One that passed before was recorded by its key."""
-        for length in self._scanned.get(key[0], ()):
             filters = self._filtering.get(key[:length])
             if filters and value is not None:
                 for matches in [one for one in filters if _may_match(one, value)]:
@@ -141,7 +132,7 @@ class StateCache:
         """Call a function on `state`, and cache its result with the keys and prefixes that it read."""
         if self._derivations >= DERIVED_MAX or self._large_bytes > LARGE_BYTES_MAX:
             self._derivations = self._large_bytes = 0
-            for known in (self.derived, self._depending, self._filtering, self._large, self._scanned):
+            for known in (self.derived, self._depending, self._filtering, self._large, self._watched):
                 known.clear()
         self._derivations += 1
         noting = _Noting(state)
@@ -149,8 +140,10 @@ class StateCache:
         value = function(argument, noting)
         for key in noting.keys:
             self._depending.setdefault(key, []).append(place)
+            if key and key[0] not in self._watched:
+                self._watched[key[0]] = set()
         for prefix, matches in noting.scans:
-            self._scanned.setdefault(prefix[0], set()).add(len(prefix))
+            self._watched.setdefault(prefix[0], set()).add(len(prefix))
             if matches is None:
                 self._depending.setdefault(prefix, []).append(place)
             else:

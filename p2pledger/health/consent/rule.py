@@ -7,7 +7,7 @@ restrictions: they are tested against everything that is true of the reader.
 Breaking the glass is decided as in protocol version 3, by `enrolment.decisions`.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -43,7 +43,8 @@ class ConsentRule:
     def decide(self, request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Decision:
         """Decide a staff member's request for any purpose but BTG."""
         assert request.purpose != "BTG", "no restriction applies to breaking the glass"
-        denials, refusals, objection = self.against(request, reader, setting.time_ms), list[Decision](), None
+        denials, objection = self.against(request, reader, setting.time_ms), None
+        refusals: list[Decision] = []
         for basis in self._bases(request, reader, setting):
             if basis.code:
                 refusals.append(basis)
@@ -99,18 +100,19 @@ class ConsentRule:
         candidates = held.candidates if held.paper else held.consents
         return [one for one in candidates if not only_denies(one) and (has_paper or not held.is_paper(one))]
 
-    def _bases(self, request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Iterator[Decision]:
-        """Yield the verdict of each permission that the request relies on, and then that of the default policy."""
-        actor = evaluator.presented_actor(request.actor_opening, reader)
+    def _bases(self, request: AccessRequest, reader: Reader, setting: EvaluationContext) -> list[Decision]:
+        """Return the verdict of each permission that the request relies on, and then that of the default policy."""
+        actor, verdicts = evaluator.presented_actor(request.actor_opening, reader), []
         for consent in self.permissions(reader):
             consent_id = consent.terms.consent_id
             if request.basis == consent_id or (
                 request.basis is None and evaluator.is_named(consent.terms.actor_commits, actor)
             ):
                 code = verdict_of(consent, request, actor, setting.time_ms)
-                yield Decision(code, "paper" if self.held.is_paper(consent) else "consent", consent_id)
+                verdicts.append(Decision(code, "paper" if consent_id in self.held.paper else "consent", consent_id))
         if request.basis is None and not (default := evaluator.by_default(request, reader, setting)).code:
-            yield default
+            verdicts.append(default)
+        return verdicts
 
 
 def verdict_of(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_ms: int) -> Code:

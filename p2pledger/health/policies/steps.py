@@ -22,12 +22,16 @@ from p2pledger.state.view import StateView
 
 
 def steps_of_requests(requests: Iterable[tuple[AccessRequest, AccountKey]], state: StateView) -> int:
-    """Add up the steps of requests, each with its author. Where no hooks are deployed, `requests` is not read."""
+    """Add up the steps of requests, each with its author."""
     policy_steps, has_templates = _deployed(None, state)
-    if not (policy_steps or has_templates):
-        return 0
     judged = (request for request, author in requests if not _is_exempt(request, author, state))
     return sum(policy_steps + (_condition_steps(one.pid, state) if has_templates else 0) for one in judged)
+
+
+@remembered
+def has_hooks(_: None, state: StateView) -> bool:
+    """Return whether any policy or template can run. If not, requests take no steps."""
+    return any(_deployed(None, state))
 
 
 @remembered
