@@ -20,7 +20,8 @@ from tests.node.health import until
 pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[2]
 HEALTH_LAYER = (
-    "adt|audit|custodian|fhir|gateway|health|i18n|medicines|portal|records|rules|threshold|trials|vault|vitals|wallet"
+    "adt|audit|custodian|fhir|gateway|health|health_wire|i18n|medicines|portal|records|rules|threshold|trials|vault"
+    "|vitals|wallet"
 )
 SPY = """
 import atexit, pathlib, sys
