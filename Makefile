@@ -27,7 +27,7 @@ EXTENDED := applications simulate-all mutants model-short model test-pages priva
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages npm-package system-tools test-pages screenshots requirements clean
+.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -76,9 +76,18 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 pages: $(VENV)/.pages  ## build the portal from web/ into the package; Node.js is not needed
 	$(PY) web/build.py
 
-lint-pages: $(VENV)/.pages  ## build the portal, and check web/ with ESLint, Prettier and the type checker
+lint-pages: $(VENV)/.pages  ## build the portal and check its types; ESLint and Prettier on new files
 	$(PY) web/build.py --with-tests || $(PY) web/build.py --with-tests  # A second attempt, in case a download failed.
-	$(PY) web/check.py lint types
+	$(PY) -m tests.lint javascript
+	$(PY) web/check.py types
+
+lint-rust-go: $(VENV)/.runtime  ## clippy, rustfmt, go vet and gofmt on new files; needs Rust and Go
+	@! command -v rustup >/dev/null || { cargo clippy -V && rustfmt -V; } >/dev/null 2>&1 || rustup component add clippy rustfmt
+	$(PY) -m tests.lint rust go || $(PY) -m tests.lint rust go  # A second attempt, in case a download failed.
+
+lint-shell: $(VENV)/.runtime  ## ShellCheck on new scripts
+	@command -v shellcheck >/dev/null || $(APT_INSTALL) shellcheck
+	$(PY) -m tests.lint shell
 
 npm-package: $(VENV)/.pages  ## dist/p2pledger-VERSION.tgz, the TypeScript client for `npm install`; Node.js is not needed
 	$(PY) web/build.py --with-tests
@@ -122,7 +131,8 @@ test-full: $(VENV)/.dev  ## tier 2: the slow tests, the simulator and real node 
 	$(PYTEST) $(BY_FILE) --tier full
 
 test-system: $(VENV)/.dev  ## tier 3: the tests that need root or Debian packages; installs them, and never skips
-	$(MAKE) --no-print-directory --jobs 2 --output-sync system-tools lint-pages
+	$(MAKE) --no-print-directory --jobs 3 --output-sync system-tools lint-pages lint-rust-go
+	$(MAKE) --no-print-directory lint-shell
 	$(PYTEST) --tier system --durations 10
 
 system-tools:

@@ -1,8 +1,9 @@
 """Check the portal's sources. `web/build.py --with-tests` installs the tools.
 
-web/check.py              lint, types and tests
-web/check.py lint types   only these
-web/check.py format       rewrite the files that Prettier objects to
+web/check.py         types and tests
+web/check.py types   only one of them
+
+`python -m tests.lint javascript` runs ESLint and Prettier.
 """
 
 import os
@@ -14,14 +15,10 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from build import SOURCES, run
 
-ESLINT = "node_modules/eslint/bin/eslint.js"
-PRETTIER = "node_modules/prettier/bin/prettier.cjs"
 SVELTE_CHECK = "node_modules/svelte-check/bin/svelte-check"
 WRITE_WORDS = ("--input-type=module", "--eval", "(await import('./i18n.ts')).writeModules()")
 
 STEPS: dict[str, list[tuple[str, ...]]] = {
-    "format": [(PRETTIER, "--write", "--list-different", ".")],
-    "lint": [(PRETTIER, "--check", "."), (ESLINT, "--max-warnings=0", ".")],
     # svelte-check also checks the .ts files. With TypeScript's native compiler it takes less than half the time.
     "types": [WRITE_WORDS, (SVELTE_CHECK, "--tsgo", "--incremental", "--threshold=error")],
     "tests": [("node_modules/vitest/vitest.mjs", "run", "--testTimeout=60000")],
@@ -42,7 +39,7 @@ def passes(step: str) -> bool:
 def main(steps: list[str]) -> None:
     if not set(steps) <= STEPS.keys():
         sys.exit(__doc__)
-    if not (SOURCES / ESLINT).exists():
+    if not (SOURCES / SVELTE_CHECK).exists():
         sys.exit(f"the tools are missing: run '{sys.executable} {SOURCES / 'build.py'} --with-tests'")
     os.environ["PYTHON"] = sys.executable  # The tests share their test vectors with the Python code.
     if failed := [step for step in steps if not passes(step)]:
@@ -50,4 +47,4 @@ def main(steps: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:] or ["lint", "types", "tests"])
+    main(sys.argv[1:] or list(STEPS))

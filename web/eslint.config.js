@@ -1,15 +1,11 @@
-import { fileURLToPath } from 'node:url'
 import js from '@eslint/js'
 import svelte from 'eslint-plugin-svelte'
-import { defineConfig, includeIgnoreFile } from 'eslint/config'
+import { defineConfig } from 'eslint/config'
 import typescript from 'typescript-eslint'
 
-const ignoredBy = (name) => includeIgnoreFile(fileURLToPath(new URL(name, import.meta.url)))
-
+// For the whole repository: `python -m tests.lint` chooses the files.
 // No rule here needs type information, which would compile the whole program a second time.
 export default defineConfig(
-  ignoredBy('.gitignore'),
-  ignoredBy('.prettierignore'),
   js.configs.recommended,
   typescript.configs.recommended,
   svelte.configs.recommended,

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.applications.go_client import GENERATE
 from tests.applications.site import TOOLS, Api, run, without_proxies
 
 pytestmark = [pytest.mark.process, pytest.mark.extended("applications"), pytest.mark.timeout(900)]
@@ -33,8 +34,7 @@ def test_schemathesis_finds_nothing(api, document):
 
 def test_a_generated_go_client_calls_reads_lists_and_follows(api, document):
     module = shutil.copytree(HERE / "go", document.parent / "go")
-    generate = ["go", "tool", "oapi-codegen", "-package", "main", "-generate", "types,client", "-o", "client.go"]
-    run([*generate, document], cwd=module)
+    run([*GENERATE, document], cwd=module)
     run(["go", "build", "-o", "program", "."], cwd=module)
     assert run([module / "program", f"{api.url}/v1", api.token], without_proxies(os.environ)).splitlines() == [
         "placed: Ordered J1100",
