@@ -28,7 +28,7 @@ MODULES = {
         "network.ledger_api:OrganisationsReply",
         "network.ledger_api:ReceiptReply",
         "health_wire.api:LogReply",
-        "health_wire.lines_api:HeldLinesReply",
+        "health_wire.held_lines_api:HeldLinesReply",
         "vault.wire:Failed",
     ),
     "state": (

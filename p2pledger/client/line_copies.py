@@ -8,7 +8,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
 from p2pledger.client.plurals import counted
 from p2pledger.client.requests import FAULTS
-from p2pledger.health_wire.lines_api import GetLineStatus, LineStatusReply, NodeLines
+from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 
@@ -19,7 +19,7 @@ _RELEASES_BEFORE = ("0.1.", "0.2.", "0.3.")
 
 
 def knows_line_requests(status: StatusReply) -> bool:
-    """Return whether a node answers the requests in `health_wire/lines_api.py`. An older one would end the session."""
+    """Return whether a node answers the requests in `network/lines_api.py`. An older one would end the session."""
     return not status.version.startswith(_RELEASES_BEFORE)
 
 

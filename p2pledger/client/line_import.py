@@ -11,7 +11,7 @@ from p2pledger.engine.lines.copies import copy_chunks
 from p2pledger.engine.lines.gaps import Gaps, spans
 from p2pledger.engine.lines.store import LineSource, LineStore
 from p2pledger.engine.messages import ChunkCopies
-from p2pledger.health_wire.lines_api import (
+from p2pledger.network.lines_api import (
     AcceptLineLoss,
     CheckLines,
     GetLineGaps,

@@ -18,8 +18,8 @@ from p2pledger.health_wire.bulk_read_api import AffairsQuery, ValuesReply
 from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply
 from p2pledger.health_wire.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.health_wire.feed_api import FeedReply, Subscribe
+from p2pledger.health_wire.held_lines_api import LineAnswer, LineQuery
 from p2pledger.health_wire.lease_api import LeaseQuery, LeasesChanged, LeasesReply
-from p2pledger.health_wire.lines_api import LineAnswer, LineQuery
 from p2pledger.health_wire.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.health_wire.patient_api import (
     AppointmentsReply,

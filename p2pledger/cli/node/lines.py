@@ -17,7 +17,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, P2PLedgerErro
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health_wire.lines_api import LineStatusReply
+    from p2pledger.network.lines_api import LineStatusReply
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.engine.diagnosis import ValidatorHealth
-    from p2pledger.health_wire.lines_api import LineStatusReply
+    from p2pledger.network.lines_api import LineStatusReply
     from p2pledger.network.status_api import (
         ConditionReply,
         Equivocation,

@@ -1,4 +1,4 @@
-"""Answer the requests about the line store (`health_wire/lines_api.py`)."""
+"""Answer the requests about the line store (`network/lines_api.py`)."""
 
 from collections.abc import Callable
 from typing import assert_never
@@ -7,18 +7,14 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import EngineEvent, WakeUpFired
 from p2pledger.execution.logs import line_key
 from p2pledger.health import queries, state_keys
-from p2pledger.health_wire.lines_api import (
+from p2pledger.health_wire.held_lines_api import HELD_LINES_MAX, GetHeldLines, HeldLinesReply, LineAnswer, LineQuery
+from p2pledger.network.lines_api import (
     GAP_LOGS_MAX,
-    HELD_LINES_MAX,
     AcceptLineLoss,
     CheckLines,
-    GetHeldLines,
     GetLineGaps,
     GetLineStatus,
-    HeldLinesReply,
-    LineAnswer,
     LineGapsReply,
-    LineQuery,
     LinesTakenReply,
     OfferLines,
 )

@@ -17,8 +17,8 @@ from p2pledger.health_wire import (
     bulk_read_api,
     contract_api,
     dry_run_api,
+    held_lines_api,
     lease_api,
-    lines_api,
     medicine_api,
     patient_api,
     share_api,
@@ -117,7 +117,7 @@ class Server(LedgerServer):
 
     async def handle(self, session: Session, request: api.Query) -> api.Reply:
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
-        if isinstance(request, lines_api.LineQuery):
+        if isinstance(request, held_lines_api.LineQuery):
             return answer_about_lines(session.account, request, self.reports, self.receipts.post)
         match request:
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():

@@ -10,7 +10,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.line_import import ImportCount, LineImport, begin_check, settled_status
 from p2pledger.client.plurals import counted
 from p2pledger.execution.logs import LogFormat
-from p2pledger.health_wire.lines_api import LineStatusReply
+from p2pledger.network.lines_api import LineStatusReply
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.line_files import log_format_in
 from p2pledger.node.maintenance.line_repair import OtherLines, lines_in

@@ -11,7 +11,8 @@ from p2pledger.client.export import chain_in, verify_export, verify_partial_expo
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.health.access.log import decode_line
 from p2pledger.health_wire.api import GetLog
-from p2pledger.health_wire.lines_api import GetHeldLines, GetLineStatus, HeldLinesReply, LineStatusReply, NodeLines
+from p2pledger.health_wire.held_lines_api import GetHeldLines, HeldLinesReply
+from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError, Unavailable

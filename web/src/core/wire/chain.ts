@@ -362,7 +362,7 @@ export const decodeLogReply = tagged<LogReply>(36, {
   releases: list(bytes),
 })
 
-/** `p2pledger.health_wire.lines_api.HeldLinesReply` */
+/** `p2pledger.health_wire.held_lines_api.HeldLinesReply` */
 export interface HeldLinesReply {
   tag: 179
   id: number

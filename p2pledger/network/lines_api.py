@@ -1,21 +1,20 @@
-"""Client protocol: see who holds the lines of the logs, bring lines back, and read a log with gaps. See `api`.
+"""Client protocol: see who holds the lines of the logs, and bring lines back.
 
 Nodes of release 0.3.0 do not know these requests, and end the session.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta
 
 from p2pledger.engine.lines.gaps import Gaps
-from p2pledger.engine.messages import ChunkCopies, LineNumber, StateKey
+from p2pledger.engine.messages import ChunkCopies, StateKey
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, Bytes16, NodeId
+from p2pledger.primitives.ids import U64, NodeId
 
 GAP_LOGS_MAX = 512
 """The number of logs in one `LineGapsReply` or `AcceptLineLoss`."""
-HELD_LINES_MAX = 256
-"""The number of lines that one `GetHeldLines` covers."""
 
 
 class GetLineStatus(Record, frozen=True, tag=170):
@@ -51,16 +50,6 @@ class AcceptLineLoss(Record, frozen=True, tag=174):
 
     id: U64
     logs: Annotated[tuple[StateKey, ...], Meta(max_length=GAP_LOGS_MAX)]
-
-
-class GetHeldLines(Record, frozen=True, tag=175):
-    """Get what the node has of 256 entries of a patient's log. Permissions as for GetLog. Reply: HeldLinesReply."""
-
-    id: U64
-    pid: Bytes16
-    first: LineNumber
-    of_releases: bool
-    """Whether the reports of released key shares are meant, instead of the access log."""
 
 
 class NodeLines(Record, frozen=True):
@@ -112,12 +101,4 @@ class LinesTakenReply(Record, frozen=True, tag=178):
     """The number of chunks with a line that does not match its log."""
 
 
-class HeldLinesReply(Record, frozen=True, tag=179):
-    """Log entries with their numbers, and without any proof."""
-
-    id: U64
-    lines: Annotated[tuple[tuple[LineNumber, bytes], ...], Meta(max_length=HELD_LINES_MAX)]
-
-
-LineQuery: TypeAlias = GetLineStatus | CheckLines | GetLineGaps | OfferLines | AcceptLineLoss | GetHeldLines
-LineAnswer: TypeAlias = LineStatusReply | LineGapsReply | LinesTakenReply | HeldLinesReply
+__getattr__ = names_of(__name__)
