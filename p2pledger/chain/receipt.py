@@ -99,7 +99,7 @@ def _block_results(height: Height, outcomes: Outcomes, writes: Mapping[bytes, by
 
 _CLASSES = (Executed, ChainReceipt)
 _SAMPLE = 300, [(bytes(32), 7, (b"event",))], {b"b": None, b"a": b"value"}
-_fastest_results = native_or(_block_results, "block_results", *_SAMPLE, _CLASSES)
+_fastest_results: Callable[..., _Results | None] = native_or(_block_results, "block_results", *_SAMPLE, _CLASSES)
 
 
 def effects_root(header: Header, leaves: Sequence[bytes]) -> bytes:

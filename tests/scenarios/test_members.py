@@ -8,7 +8,6 @@ from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.executor import parse_bodies
 from p2pledger.engine.gossip import PooledBatch
-from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.proposals import Selection
 from p2pledger.execution import keys
 from p2pledger.primitives.crypto import SigningKey
@@ -107,7 +106,7 @@ def test_who_left_waits_for_nothing() -> None:
         world.run_until(world.now + 5)
     world.submit(0)
     world.run_until(world.now + 3_000)
-    assert (len(gone.admission.mempool), gone.admission.mempool.room) == (0, Mempool().room)
+    assert (len(gone.admission.mempool), gone.admission.mempool.batched) == (0, 0)
     assert gone.peer_activity.still_ms(world.now) == 0
 
 
