@@ -111,6 +111,8 @@ class Outages:
     async def finish(self) -> None:
         """Kill the gateways, and wait until they have emptied their journals. Raises InvariantBroken."""
         for gateway in self._gateways:
+            while gateway.is_dead:
+                await trio.sleep(0.1)
             gateway.kill("after healing")
         for wait_ms in _WAITS_MS:
             self._world.pass_time(wait_ms)

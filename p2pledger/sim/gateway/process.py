@@ -39,12 +39,12 @@ class GatewayProcess:
             self._stores.insert(0, FaultyStore(database.file, partial(self._admit_to, database)))
         self.stored = [FaultyStore(store.location.file) for store in self._stores]
         """The same stores without faults, for the checker."""
-        self._scope, self._is_dead = trio.CancelScope(), False
+        self._scope, self.is_dead = trio.CancelScope(), False
 
     def _admit(self, moment: Moment) -> None:
         if moment != "before a read" and self._chance.random() < self.kill_writing:
             self.kill(moment)
-        if self._is_dead:
+        if self.is_dead:
             raise StoreError("the program was killed")
 
     def _admit_to(self, database: SharedDatabase, moment: Moment) -> None:
@@ -57,9 +57,9 @@ class GatewayProcess:
 
     def kill(self, why: str) -> None:
         """Kill the process immediately."""
-        if self._is_dead:
+        if self.is_dead:
             return
-        self._is_dead = True
+        self.is_dead = True
         self._nodes.testimony.note(trio.current_time(), f"{self._name} killed: {why}")
         self._reached[f"gateway killed {why}"] += 1
         self._nodes.network.unplug(self._name)
@@ -68,12 +68,12 @@ class GatewayProcess:
     async def keep_alive(self) -> None:
         """Run the gateway, and start it again whenever it has been killed."""
         while True:
-            self._is_dead = False
+            self.is_dead = False
             try:
                 with trio.CancelScope() as self._scope:
                     await self._run()
             except* (P2PLedgerError, OSError):
-                if not self._is_dead:
+                if not self.is_dead:
                     raise
             await trio.sleep(self._chance.uniform(0.05, 0.5))
 
@@ -110,7 +110,7 @@ class GatewayProcess:
             outcome: tuple[bool, bool] | None = False, await running.deny(read)
         else:
             outcome = await running.decide(read)
-        if outcome is None or self._is_dead:
+        if outcome is None or self.is_dead:
             self._reached["gateway gave no answer"] += 1
             return
         is_shown, is_journalled = outcome
