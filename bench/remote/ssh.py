@@ -54,7 +54,10 @@ class SshSession:
                 "fingerprint with the machine's owner, and add it, for example by logging in once with ssh"
             )
         except asyncssh.PermissionDenied:
-            self.failure = "the login was refused; check `user` and `identity` in the hosts file, and your SSH agent"
+            self.failure = (
+                "the login was refused; check `user` and `identity` in the hosts file. A key with a passphrase must be "
+                "in your SSH agent: add it with ssh-add"
+            )
         except TimeoutError:
             self.failure = self.failure or f"it cannot be reached: there was no SSH login within {CONNECT_S_MAX:g} s"
         except OSError as error:

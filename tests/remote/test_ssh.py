@@ -156,6 +156,22 @@ def explains_a_refused_login_and_a_missing_python(lab: Lab) -> None:
     assert "python9" in lab.output and "not found" in lab.output
 
 
+def logs_in_through_the_ssh_agent_if_the_key_has_a_passphrase(lab: Lab) -> None:
+    lab.start_ssh_servers()
+    identity, address = lab.folder / "identity", lab.folder / "agent"
+    os.environ["SSH_AUTH_SOCK"] = str(address)
+    subprocess.Popen(["ssh-agent", "-D", "-a", address], stdout=subprocess.DEVNULL)
+    until(address.exists, "the SSH agent")
+    subprocess.run(["ssh-add", "-q", identity], check=True)
+    subprocess.run(["ssh-keygen", "-q", "-p", "-P", "", "-N", "a passphrase", "-f", identity], check=True)
+    hosts = lab.hosts_file(python="python9")  # The host's own complaint shows that its shell was reached.
+    assert lab.run(LONG, hosts).wait() == 1
+    assert "python9: not found" in lab.output
+    subprocess.run(["ssh-add", "-q", "-D"], check=True)
+    assert lab.run(LONG, hosts).wait() == 1
+    assert "the login was refused" in lab.output and "ssh-add" in lab.output
+
+
 def names_an_unreachable_host_and_cleans_up_the_others(lab: Lab) -> None:
     """The laboratory has no server on the first port, and no machine at the second address."""
     lab.start_ssh_servers()
@@ -198,6 +214,7 @@ def installs_on_bare_hosts(lab: Lab) -> None:
         reports_a_node_that_does_not_start,
         refuses_unknown_changed_and_revoked_host_keys,
         explains_a_refused_login_and_a_missing_python,
+        logs_in_through_the_ssh_agent_if_the_key_has_a_passphrase,
         names_an_unreachable_host_and_cleans_up_the_others,
     ],
 )
