@@ -142,7 +142,7 @@ class CallJournal:
             with suppress(FileExistsError):
                 os.close(os.open(self.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
                 sync_folder(self.path.parent)
-        store = sqlite3.connect(self.path or ":memory:", _WAIT_S, isolation_level=None, check_same_thread=False)
+        store = sqlite3.connect(self.path or ":memory:", timeout=_WAIT_S, isolation_level=None, check_same_thread=False)
         try:
             with store:
                 store.execute("BEGIN IMMEDIATE")

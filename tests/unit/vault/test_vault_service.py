@@ -129,7 +129,8 @@ async def test_who_does_not_read_is_left(tmp_path: Path) -> None:
 
 async def test_answers_that_nobody_takes_are_bounded_in_all(tmp_path: Path) -> None:
     """Whoever has taken nothing for the longest time goes, at once and not after its minute."""
-    tal = Holder("Tal", tmp_path, replace(SETTINGS, all_unread_max=15 * 1024 * 1024))
+    # Two answers exceed this even when the kernel's send buffer has taken 4 MiB of the first.
+    tal = Holder("Tal", tmp_path, replace(SETTINGS, all_unread_max=9 * 1024 * 1024))
     data = bytes(8 * 1024 * 1024)
     async with tal.up() as address, open_vault(address, OWNER.key, CHAIN) as deaf:
         await deaf.ask(PutObject(sha256(data), data), Done)
