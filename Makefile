@@ -284,8 +284,8 @@ gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's latenc
 	$(PY) -m bench.gateway --patients 6 --rounds 1
 	$(PY) -m bench.gateway.replay --reads 300
 
-soak: $(VENV)/.dev  ## four nodes under load and unauthenticated connections; their memory must stay flat, HOURS=1
-	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
+soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 1.5 million transactions; stops after HOURS=1
+	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60)) $(SOAK_ARGS)
 
 gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
@@ -350,7 +350,7 @@ test-containers: $(VENV)/.remote $(VENV)/.dev build/tools/.containers pages  ## 
 	$(APT_INSTALL) iproute2 mount openssl postgresql
 	PATH="$(CURDIR)/build/tools/bin:$$PATH" $(PYTEST) --group containers
 
-bench-pairs: $(VENV)/.bench  ## beside CometBFT tuned for throughput and for latency (needs Go), five times in turn, 15 minutes
+bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.3.0 at equal loads, five times in turn, about 20 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
 packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debian package; with portal and native code, so it needs Rust

@@ -56,6 +56,8 @@ def run(arguments: argparse.Namespace) -> int:
     shown = (tables.summary,) if scenario.rounds > 1 else (tables.caliper, tables.latencies, tables.resources)
     for table in shown:
         print(tables.plain(table(results.points)))
+    if (side_by_side := tables.side_by_side(results.points))[1]:
+        print(tables.plain(side_by_side))
     measured = [verdict for verdict in judge_all(results.points) if verdict.value is not None]
     if measured:
         print(tables.plain(tables.goals(measured)))
@@ -252,7 +254,9 @@ def _add_load_options(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument("--rate", type=float, help="transactions per second; default: as many as possible")
     command.add_argument("--seconds", type=float, help="the length of the measurement; default 10")
-    command.add_argument("--workload", help="minimal (the default), health, or your own as FILE.py:NAME or MODULE:NAME")
+    command.add_argument(
+        "--workload", help="minimal (the default), consents, health, or your own as FILE.py:NAME or MODULE:NAME"
+    )
     command.add_argument("--rounds", type=int, help="override the number of rounds")
     command.add_argument("--out", help=_OUT)
     command.add_argument("--yes", action="store_true", help="accept that the transactions stay on the chain")

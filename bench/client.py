@@ -22,6 +22,10 @@ from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailabl
 
 PROGRESS_S = 0.25
 CONNECT_S_MAX = 60.0
+FIRST_IN_FLIGHT = 1_000
+"""A closed loop starts with at most this many transactions, and doubles them with every round trip. An idle node would
+refuse a larger burst, and its sessions would then keep fewer in flight than the plan says for many seconds.
+"""
 BACKLOG_STEP_S = 0.02
 """How often an open loop queues transactions while every session is backlogged. Waking for each one would take CPU time
 from the overloaded nodes, and send nothing sooner.
@@ -66,19 +70,23 @@ class Client:
         return time.monotonic() - self.start
 
     def on_done(self) -> None:
-        """Handle a completed transaction. In a closed loop, send the next one."""
+        """Handle a completed transaction. In a closed loop, send the next one, and another while the loop grows."""
         self.in_flight -= 1
-        if not self.plan.is_open and self.now_s() < self.plan.until_s:
-            self._send_next()
+        if not self.plan.is_open and (now_s := self.now_s()) < self.plan.until_s:
+            self._send_next(now_s)
+            if self.in_flight < self.plan.in_flight:
+                self._send_next(now_s)
         if not self.in_flight:
             self._idle.set()
 
-    def _send_next(self) -> None:
+    def _send_next(self, due_s: float) -> None:
+        """Hand the next transaction to its session. Its latency counts from `due_s`, even if the session queues it."""
         place = self.next
         if place >= len(self.timings.items):
             if self.ran_dry_s == NEVER:
                 self.ran_dry_s = self.now_s()
             return
+        self.timings.due[place] = due_s
         self.next += 1
         self.in_flight += 1
         self.sessions[self.timings.items[place].session].put(place)
@@ -142,15 +150,15 @@ class Client:
             now_s = self.now_s()
             while self.next < len(due) and due[self.next] <= now_s:
                 self.lateness.append(now_s - due[self.next])
-                self._send_next()
+                self._send_next(due[self.next])
             if self.next < len(due):
                 is_backlogged = all(session.is_backlogged for session in self.sessions.values())
                 await trio.sleep(max(BACKLOG_STEP_S if is_backlogged else 0.0, due[self.next] - self.now_s()))
 
     async def _keep_full(self) -> None:
         """Run a closed loop, in which each reply triggers the next transaction, until time or transactions run out."""
-        for _ in range(self.plan.in_flight):
-            self._send_next()
+        for _ in range(min(self.plan.in_flight, FIRST_IN_FLIGHT)):
+            self._send_next(self.now_s())
         while self.now_s() < self.plan.until_s and (self.in_flight or self.ran_dry_s == NEVER):
             await trio.sleep(min(0.05, max(0.0, self.plan.until_s - self.now_s())))
 

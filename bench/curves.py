@@ -19,20 +19,29 @@ class Curve:
 
 
 def load_curves(points: Sequence[PointResult]) -> list[Curve]:
-    """Return the curves along which the load grows: a stage's open loops, or its closed loops if it has several."""
+    """Return the curves along which the load grows: a stage's open loops, and its closed loops if it has several.
 
-    def offered(series: Series) -> float:
-        rate = series.estimate(lambda point: point.wanted_rate)
-        return rate.mean if rate else series.first.load or series.first.in_flight or 0
-
+    A single open loop is no curve by itself, so it becomes the start of the closed loops' curve.
+    """
     found = []
     for alike in _alike(points, "load"):
-        for members in group(alike, lambda series: (series.first.stage, series.first.loop)):
-            is_open = members[0].first.loop == "open"
-            if is_open or len({series.first.in_flight for series in members}) > 1:
-                curve = _curve(sorted(members, key=offered), "load")
-                found.append(Curve(curve.points, curve.conditions | {"load": "" if is_open else "closed loops"}))
+        for members in group(alike, lambda series: series.first.stage):
+            ordered = sorted(members, key=offered)
+            opened, closed = ([one for one in ordered if one.first.loop == loop] for loop in ("open", "closed"))
+            if len({series.first.in_flight for series in closed}) < 2:
+                loads = {"": opened}
+            else:
+                loads = {"": ordered} if len(opened) == 1 else {"": opened, "closed loops": closed}
+            found += [
+                Curve(some, _curve(some, "load").conditions | {"load": load}) for load, some in loads.items() if some
+            ]
     return found
+
+
+def offered(series: Series) -> tuple[bool, float]:
+    """Order loads from light to heavy: open loops by their rate, and then closed loops by their number in flight."""
+    rate = series.estimate(lambda point: point.wanted_rate)
+    return series.first.loop == "closed", rate.mean if rate else series.first.load or series.first.in_flight or 0
 
 
 def sweeps(points: Sequence[PointResult], varied: str, x: Callable[[PointResult], int]) -> Iterator[Curve]:

@@ -7,9 +7,10 @@ from typing import get_args
 
 import msgspec
 
+from bench.baselines.released import RELEASE, RIVAL_RELEASE
 from bench.floor import Floor, mean_floor
 from bench.scenario import COMETBFT_TUNINGS, Baseline
-from bench.series import Figure, group, latency_ms, network_of, total_cpu_us_per_tx
+from bench.series import Figure, counterparts, group, latency_ms, network_of, total_cpu_us_per_tx
 from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of
 
@@ -229,21 +230,67 @@ def _in_turn(ours: Points, theirs: Points, figure: Callable[[PointResult], float
     return median([value for value in found if value is not None]) if any(found) else None
 
 
-def _by_cometbft(name: str, figure: Figure, best: Callable[[list[float]], float]) -> Callable[[Points], float | None]:
-    """Divide our figure by that of CometBFT's better configuration. Open loops count only at the same rate."""
+def _cometbft(points: Points, workload: str = "minimal") -> list[PointResult]:
+    """Return the points of both of CometBFT's configurations with four validators and no delays."""
+    found = [one for one in points if one.stage in COMETBFT_TUNINGS and one.workload == workload]
+    return [one for one in found if one.servers in (None, N) and not network_of(one)]
+
+
+def _by_cometbft(
+    choose: Callable[[Points], PointResult | None], figure: Figure, best: Callable[[list[float]], float]
+) -> Callable[[Points], float | None]:
+    """Divide the figure of our chosen point by that of CometBFT's better configuration at the same load.
+
+    Every configuration that ran must have had that load, or we might be compared only with the weaker one.
+    """
 
     def compared(points: Points) -> float | None:
-        found = [one for one in points if one.stage in COMETBFT_TUNINGS and one.point == name]
-        theirs = [one for one in found if one.servers in (None, N) and not network_of(one)]
-        values = [value for one in theirs if (value := figure(one)) is not None]
-        if not values:
+        ours = choose(points)
+        if ours is None:
             return None
-        rate = theirs[0].wanted_rate
-        alike = (one for one in points if (one.n, one.workload, one.wanted_rate) == (N, "minimal", rate))
-        ours = peak(points) if rate is None else next(filter(is_plain, alike), None)
-        return None if ours is None else ratio(figure(ours), best(values))
+        ran = _cometbft(points, ours.workload)
+        theirs = {one.stage: value for one in counterparts(ours, ran) if (value := figure(one)) is not None}
+        is_complete = theirs and theirs.keys() == {one.stage for one in ran}
+        return ratio(figure(ours), best(list(theirs.values()))) if is_complete else None
 
     return compared
+
+
+def _at_quarter_of_cometbft(points: Points) -> PointResult | None:
+    rates = {one.wanted_rate for one in _cometbft(points) if one.load == 0.25}
+    alike = (one for one in points if (one.n, one.workload) == (N, "minimal") and one.wanted_rate in rates)
+    return next(filter(is_plain, alike), None)
+
+
+def _with_many_senders(points: Points) -> PointResult | None:
+    alike = (one for one in points if (one.n, one.workload, one.loop) == (N, "consents", "closed"))
+    return next(filter(is_plain, alike), None)
+
+
+def _best_by_cometbft(points: Points) -> float | None:
+    """Divide the highest throughputs of both systems, each at the number in flight that suits it best."""
+    ours = [one for one in points if (one.n, one.workload) == (N, "minimal") and is_plain(one)]
+    highest = [
+        max((one.throughput for one in side if (one.loop, one.operations) == ("closed", 1)), default=None)
+        for side in (ours, _cometbft(points))
+    ]
+    return ratio(*highest)
+
+
+def _ratios_by_third_release(points: Points, figure: Figure) -> list[float]:
+    """Divide each of our figures by that of release 0.3.0 at the same load."""
+    theirs = [one for one in points if one.release == RIVAL_RELEASE]
+    pairs = [(ours, other) for ours in points if ours.n and is_plain(ours) for other in counterparts(ours, theirs)]
+    return [found for ours, other in pairs if (found := ratio(figure(ours), figure(other))) is not None]
+
+
+def _health_by_third_release(points: Points) -> float | None:
+    health = [one for one in points if (one.n, one.workload, one.loop) == (N, "health", "closed")]
+    return next(iter(_ratios_by_third_release(health, _throughput)), None)
+
+
+def _rss_max_bytes(point: PointResult) -> float | None:
+    return max((one.rss_max_bytes for one in point.validators if one), default=None)
 
 
 def _baseline(points: Points, name: str) -> PointResult | None:
@@ -260,7 +307,7 @@ def _quarter_p50_by(points: Points, theirs: Points) -> float | None:
 
 
 def _released(points: Points, name: str, workload: str = "minimal") -> Points:
-    return [one for one in points if one.release and (one.point, one.workload) == (name, workload)]
+    return [one for one in points if (one.release, one.point, one.workload) == (RELEASE, name, workload)]
 
 
 def _by_release(what: str, workload: str = "minimal") -> Callable[[Points], float | None]:
@@ -311,10 +358,12 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "catch_up": _catch_up,
     "crashed_backup": _crashed_backup,
     "primary_gap_s": _primary_gap,
-    "by_cometbft": _by_cometbft("peak", _throughput, max),
-    "cpu_by_cometbft": _by_cometbft("peak", _tx_per_cpu_s, max),
-    "p50_by_cometbft": _by_cometbft("quarter", latency_ms("p50_s"), min),
-    "p99_by_cometbft": _by_cometbft("quarter", latency_ms("p99_s"), min),
+    "by_cometbft": _by_cometbft(peak, _throughput, max),
+    "best_by_cometbft": _best_by_cometbft,
+    "senders_by_cometbft": _by_cometbft(_with_many_senders, _throughput, max),
+    "cpu_by_cometbft": _by_cometbft(peak, _tx_per_cpu_s, max),
+    "p50_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p50_s"), min),
+    "p99_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p99_s"), min),
     "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),
     "p50_python_by_release": _only(_p50_by_release, is_native=False),
     "cpu_by_release": _by_release("cpu_us_per_tx"),
@@ -324,6 +373,8 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "growth_bytes_by_release": lambda points: ratio(
         _mean(_grown(points, LATE), "written_bytes_per_tx"), RELEASED_GROWN_BYTES
     ),
+    "health_by_third_release": _health_by_third_release,
+    "rss_by_third_release": lambda points: max(_ratios_by_third_release(points, _rss_max_bytes), default=None),
     "by_pysyncobj": _by_baseline("pysyncobj"),
     "by_etcd": _by_baseline("etcd"),
 }

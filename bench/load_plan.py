@@ -57,7 +57,7 @@ class PlanItem(NamedTuple):
     nonce: int
     data: bytes
     due_s: float
-    """The due time in seconds after the start. Always 0 in a closed loop."""
+    """The due time in seconds after the start. It is 0 in a closed loop, where replies decide it."""
 
 
 def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, PlannedTransaction, float]]) -> None:

@@ -174,7 +174,7 @@ def growth(figure: Any, points: Points) -> bool:
     """Plot the CPU time per transaction against the length of the chain, from closed loops of the same kind."""
     plain = _singly([one for one in points if one.loop == "closed" and one.operations == 1 and is_plain(one)])
     curves = []
-    for alike in group(plain, lambda curve: (curve.conditions["workload"], curve.conditions["n"])):
+    for alike in group(plain, lambda curve: tuple(curve.conditions[key] for key in ("workload", "n", "load"))):
         chain = sorted((one.points[0] for one in alike), key=lambda series: series.first.executed_before)
         if chain[-1].first.executed_before > 10 * max(1, chain[0].first.executed_before):
             curves.append(Curve(chain, alike[0].conditions))
@@ -217,7 +217,9 @@ def cpu_phases(figure: Any, points: Points) -> bool:
 def systems(figure: Any, points: Points) -> bool:
     """Plot the peak throughput of the baselines, next to ours with the same workload and network."""
     peaks = series_of(one for one in points if one.loop == "closed" and not one.faults and one.catch_up is None)
-    others = [series for series in peaks if not series.first.n]
+    baselines = [series for series in peaks if not series.first.n]
+    # A system's first closed loop is its peak. Later ones are further points of its curve, or other workloads.
+    others = [members[0] for members in group(baselines, lambda one: (one.first.stage, one.first.servers))]
     if not others:
         return False
 

@@ -53,11 +53,13 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
     scale = environment.get("time_scale", 1)
     scaled = "" if scale == 1 else f" --time-scale {scale}"
     switch = "P2PLEDGER_NATIVE=off " if environment.get("native_code") is False else ""
+    side_by_side = tables.side_by_side(results.points)
     blocks = (
         f"    {switch}python -m bench run {results.scenario} --seed {environment['seed']}{scaled}",
         f"Started {environment['started']} at commit `{str(environment['commit'])[:12]}`{state}, on: {machine}.",
         "\n".join(notes),
         tables.markdown(tables.goals([one for one in judge_all(results.points) if one.value is not None])),
+        tables.markdown(side_by_side) if side_by_side[1] else "",
         tables.markdown(tables.systems(results.points)) if any(not one.n for one in results.points) else "",
         tables.markdown(tables.peaks(results.points)),
     )

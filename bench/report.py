@@ -69,7 +69,9 @@ def _notes(results: Results) -> str:
 
 
 def _measured_sections(points: Sequence[PointResult]) -> dict[str, str]:
+    side_by_side = tables.side_by_side(points)
     found = {
+        **({"Throughput against latency, at equal loads": side_by_side} if side_by_side[1] else {}),
         "Caliper's table": tables.caliper(points),
         "Latency, ms": tables.latencies(points),
         "Resources of a validator": tables.resources(points),

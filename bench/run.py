@@ -15,10 +15,11 @@ from pathlib import Path
 import msgspec
 import trio
 
-from bench.baselines import run_baseline, run_external
+from bench.baselines import run_baseline, run_external, run_rival
+from bench.baselines.transactions import SignedTransactions
 from bench.environment import describe, uncommitted_changes
 from bench.progress import ProgressDisplay
-from bench.scenario import Point, Scenario, Stage
+from bench.scenario import COMETBFT_TUNINGS, Point, Scenario, Stage
 from bench.stage_runner import StageRunner
 from bench.summary import PointResult
 from bench.validators import NAMESPACE
@@ -153,7 +154,8 @@ async def run_scenario(
     No stage starts after `minutes`. The results list the stages that were skipped. `runner` creates the runner of
     each stage, and so decides where its validators are.
     """
-    ends = time.monotonic() + 60 * minutes
+    began = time.monotonic()
+    ends = began + 60 * minutes
     out.mkdir(parents=True)
     work = out.absolute() / "work"  # Absolute, because baseline programs run in other directories.
     options = ["--external", shlex.join(external)] if external else []
@@ -163,7 +165,7 @@ async def run_scenario(
         for turn in range(scenario.rounds):
             place, seeded = work / str(turn), msgspec.structs.replace(scenario, seed=record.seed_of(turn))
             if scenario.rounds > 1:
-                show.step(f"round {turn} ({turn + 1} of {scenario.rounds})")
+                show.step(_round_heading(turn, scenario.rounds, time.monotonic() - began))
             for name in scenario.baselines:  # First, so that an interrupted run still has its baselines.
                 with record.collecting(turn) as points:
                     async with recording_failure(f"baseline {name}", record.failed, show):
@@ -174,6 +176,7 @@ async def run_scenario(
                 if time.monotonic() > ends:
                     record.missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
+                await _run_rivals(record, stage, n, turn, place / f"{stage.name}-n{n}-rivals", show)
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
                 run = runner(
                     record.with_rates(stage, n, turn), n, folder, raw, seeded.seed, scenario.floor_seconds, show
@@ -189,6 +192,24 @@ async def run_scenario(
         return record.save(is_finished=True)
     finally:
         shutil.rmtree(work, ignore_errors=True)
+
+
+def _round_heading(turn: int, rounds: int, spent_s: float) -> str:
+    left = f", about {math.ceil(spent_s / turn * (rounds - turn) / 60)} min left" if turn else ""
+    return f"round {turn} ({turn + 1} of {rounds}){left}"
+
+
+async def _run_rivals(record: RunRecord, stage: Stage, n: int, turn: int, folder: Path, show: ProgressDisplay) -> None:
+    """Run a stage on each system in its `compare_with`."""
+    signed, floor_s = SignedTransactions(stage, record.seed_of(turn), folder), record.scenario.floor_seconds
+    for name in stage.compare_with:
+        # A load may be relative to CometBFT's own peak, so CometBFT finds its rates while it runs.
+        own = stage if name in COMETBFT_TUNINGS else record.with_rates(stage, n, turn)
+        with record.collecting(turn) as points:
+            async with recording_failure(f"baseline {name}", record.failed, show):
+                earlier = record.of_round(turn)
+                await run_rival(name, own, n, signed, floor_s, folder / name, points, record.missing, show, earlier)
+    shutil.rmtree(folder, ignore_errors=True)
 
 
 @asynccontextmanager

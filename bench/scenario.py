@@ -6,6 +6,7 @@ InvalidInput with its location.
 """
 
 import json
+import random
 import tomllib
 from collections.abc import Mapping
 from dataclasses import fields
@@ -15,6 +16,7 @@ from typing import Annotated, Any, Literal, get_args
 import msgspec
 from msgspec import Meta
 
+from bench.stats import arrivals
 from p2pledger.node.application import absolute
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.limits import VALIDATORS_MAX
@@ -25,8 +27,10 @@ from p2pledger.sim.workload import load_workload
 _FILE_BYTES_MAX = 16 * 1024 * 1024
 SCENARIOS = Path(__file__).parent / "scenarios"
 
-Workload = Literal["minimal", "health"]
+Workload = Literal["minimal", "consents", "health"]
 Baseline = Literal["cometbft", "cometbft-latency", "release", "pysyncobj", "etcd", "postgres"]
+Rival = Literal["cometbft", "cometbft-latency", "release-0.3.0"]
+"""A baseline that can run the points of a stage."""
 Positive = Annotated[float, Meta(gt=0)]
 NotNegative = Annotated[float, Meta(ge=0)]
 Count = Annotated[int, Meta(ge=1)]
@@ -105,8 +109,8 @@ class Stage(_Table, frozen=True, kw_only=True):
     name: Slug
     n: Sizes = (4,)
     workload: str = "minimal"
-    """`minimal`, `health`, or your own `Workload` as `module:NAME` or `file.py:NAME`, whose application the validators
-    then run. A relative path starts at the scenario file.
+    """`minimal`, `consents`, `health`, or your own `Workload` as `module:NAME` or `file.py:NAME`, whose application the
+    validators then run. A relative path starts at the scenario file.
     """
     points: Annotated[tuple[Point, ...], Meta(min_length=1)]
     clients: Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)] = 2
@@ -114,6 +118,7 @@ class Stage(_Table, frozen=True, kw_only=True):
     senders: Annotated[int, Meta(ge=1, le=32)] = 16
     """The number of sending organisations, including founders. An account can have 1,023 transactions in flight."""
     patients: Annotated[int, Meta(ge=1, le=100_000)] = 400
+    """The number of patients. In the workload `consents`, each of them is a sender."""
     zipf: Annotated[float, Meta(ge=0, le=3)] = 0.0
     """The exponent of the Zipf distribution from which patients are drawn. 0 is uniform."""
     prefill: Annotated[int, Meta(ge=0)] = 0
@@ -129,6 +134,10 @@ class Stage(_Table, frozen=True, kw_only=True):
     validator_cores: tuple[int, ...] = ()
     """The cores that the validators and the floor measurement may use. Empty means all."""
     client_cores: tuple[int, ...] = ()
+    compare_with: tuple[Rival, ...] = ()
+    """Other systems that run this stage's points just before it, in this order. They get the same workload, numbers in
+    flight, rates, warm-ups and windows.
+    """
 
     @property
     def has_own_workload(self) -> bool:
@@ -148,6 +157,7 @@ class Scenario(_Table, frozen=True):
     seed: int = 1
     stages: tuple[Stage, ...] = ()
     baselines: tuple[Baseline, ...] = ()
+    """Other systems that run first, each with loads of its own. For equal loads, use a stage's `compare_with`."""
     baseline_seconds: Positive = 10.0
     baseline_n: Sizes = (4,)
     """The numbers of validators with which CometBFT runs."""
@@ -170,6 +180,11 @@ class Scenario(_Table, frozen=True):
     def baseline_wan(self) -> Wan | None:
         """The network between a baseline's nodes: the scenario's own, or else that of the first stage."""
         return self.wan or (self.stages[0].wan if self.stages else None)
+
+    @property
+    def other_systems(self) -> list[str]:
+        """The baselines, and the systems with which stages are compared."""
+        return list(dict.fromkeys([*self.baselines, *(name for stage in self.stages for name in stage.compare_with)]))
 
 
 def load(path: Path) -> Scenario:
@@ -222,8 +237,8 @@ def _with_workload(stage: Stage, folder: Path, where: str) -> Stage:
         return stage
     if ":" not in stage.workload:
         raise InvalidInput(
-            f"{where}: unknown workload {stage.workload!r}; use minimal, health, or your own as module:NAME or "
-            "file.py:NAME"
+            f"{where}: unknown workload {stage.workload!r}; use minimal, consents, health, or your own as "
+            "module:NAME or file.py:NAME"
         )
     if stage.zipf or any(point.workload or point.payload_bytes for point in stage.points):
         raise InvalidInput(
@@ -247,6 +262,8 @@ def _check(scenario: Scenario, source: str) -> None:
         where = f"{source}: stage {stage.name}"
         _check_distinct([point.name for point in stage.points], f"{where}: points")
         _check_distinct([str(n) for n in stage.n], f"{where}: sizes")
+        _check_rivals(stage, scenario, where)
+        outside |= {f"{name}/{one.name}" for name in _cometbfts(stage) for one in stage.points if one.loop == "closed"}
         earlier: dict[str, Point] = {}
         for point in stage.points:
             _check_point(point, earlier, f"{where}, point {point.name}", bool(stage.wan or stage.relays))
@@ -257,6 +274,33 @@ def _check(scenario: Scenario, source: str) -> None:
                 )
             earlier[point.name] = point
         outside |= {f"{stage.name}/{name}" for name in earlier}
+    for name in COMETBFT_TUNINGS:  # Its results have no stage, so only the point's name tells them apart.
+        names = [point.name for stage in scenario.stages if name in stage.compare_with for point in stage.points]
+        _check_distinct(names, f"{source}: the points that are compared with {name},")
+
+
+def _cometbfts(stage: Stage) -> list[str]:
+    return [name for name in stage.compare_with if name in COMETBFT_TUNINGS]
+
+
+def _check_rivals(stage: Stage, scenario: Scenario, where: str) -> None:
+    """Refuse a stage that one of the systems in its `compare_with` could not run as we do."""
+    _check_distinct(list(stage.compare_with), f"{where}: compare_with")
+    workloads = {point.workload or stage.workload for point in stage.points}
+    if "release-0.3.0" in stage.compare_with and "consents" in workloads:
+        raise InvalidInput(f"{where}: the benchmark of release 0.3.0 has no workload consents; use minimal or health")
+    for name in _cometbfts(stage):
+        if name in scenario.baselines:
+            raise InvalidInput(f"{where}: {name} is in both baselines and compare_with; remove it from one")
+        if workloads not in ({"minimal"}, {"consents"}) or workloads != {stage.workload}:
+            raise InvalidInput(
+                f"{where}: {name} checks one signature per transaction, so all points need the stage's workload, and "
+                "that must be minimal or consents"
+            )
+        keys = [key for key in ("prefill", "validator_cores", "client_cores") if getattr(stage, key)]
+        keys += [key for key in ("faults", "catch_up", "proofs") if any(getattr(one, key) for one in stage.points)]
+        if keys:
+            raise InvalidInput(f"{where}: {name} cannot run with {', '.join(keys)}; use a stage of its own for that")
 
 
 def _check_distinct(names: list[str], what: str) -> None:
@@ -295,6 +339,15 @@ def offered_rate(stage: Stage, point: Point, throughputs: Mapping[str, float]) -
     if not throughputs[reference]:
         raise Unavailable(f"point {point.name} is relative to {reference}, which completed no transactions")
     return point.load * throughputs[reference]
+
+
+def due_times(point: Point, rate: float | None, seed: int, number: int) -> list[float] | None:
+    """Draw the due times of a stage's point with this `number`, or return None for a closed loop, which has no rate.
+
+    Every system that runs the point with this rate and seed gets the same times.
+    """
+    rng = random.Random(seed * 1_000 + number)
+    return None if rate is None else arrivals(rate, point.warm_up_s + point.duration_s, point.arrivals, rng)
 
 
 def scaled(scenario: Scenario, factor: float) -> Scenario:

@@ -123,6 +123,18 @@ def load_of(point: PointResult) -> str:
     return f"{point.wanted_rate or 0:,g} tx/s offered" if point.load is None else f"{point.load:.0%} load"
 
 
+def counterparts(ours: PointResult, points: Iterable[PointResult]) -> list[PointResult]:
+    """Return the points at which other systems and releases had the same load as one of ours, in the same round."""
+    return [one for one in points if (one.release or not one.n) and _experiment(one) == _experiment(ours)]
+
+
+def _experiment(point: PointResult) -> tuple[object, ...]:
+    size = point.n or point.servers or _SERVERS.get(point.stage)
+    transactions = point.workload, point.operations, point.payload_bytes
+    load = point.loop, point.in_flight, point.wanted_rate
+    return point.round, size, transactions, load, network_of(point), bool(point.faults or point.catch_up)
+
+
 def conditions_of(point: PointResult) -> dict[str, str]:
     """Describe everything but the stage's name that must be equal for two points to be the same experiment."""
     return {

@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import random
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from itertools import chain
@@ -19,8 +18,8 @@ from bench.load import SAMPLE_S, Due, LoadResult, Shares
 from bench.load_plan import NEVER, ClientPlan, Row, SessionPlan
 from bench.population import PlannedTransaction, population_of
 from bench.progress import ProgressDisplay
-from bench.scenario import Point, Stage, offered_rate
-from bench.stats import arrivals, median
+from bench.scenario import Point, Stage, due_times, offered_rate
+from bench.stats import median
 from bench.summary import (
     CatchUp,
     PointResult,
@@ -165,9 +164,8 @@ class StageRunner:
     ) -> tuple[float | None, list[PlannedTransaction], Sequence[float] | None]:
         """Sign a point's transactions. Return them, and for an open loop its rate and their due times."""
         workload, zipf = point.workload or self.stage.workload, self.stage.zipf
-        rng = random.Random(self._seed * 1_000 + number)
         rate, seconds = offered_rate(self.stage, point, self._done), point.warm_up_s + point.duration_s
-        dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
+        dues = due_times(point, rate, self._seed, number)
         count = int(point.pool_tps * seconds) if dues is None else len(dues)
         await self._send_all(self._population.stock(workload, count, zipf), "granting consents to revoke")
         return rate, self._sign(point, workload, count), dues

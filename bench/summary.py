@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from math import inf, nextafter
 
 import msgspec
 
@@ -151,6 +152,8 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     """The point to which `load` refers, as `STAGE/POINT`, if it belongs to another stage or system."""
     clients_us_per_tx: float | None = None
     """The CPU time of all load processes and their adapters per transaction."""
+    mean_in_flight: float | None = None
+    """The mean number of transactions that had been sent and not answered. Sessions send fewer to a busy node."""
 
     @property
     def name(self) -> str:
@@ -215,15 +218,34 @@ def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row]
     start, end = point.warm_up_s, point.warm_up_s + point.duration_s
     dry = min((report.ran_dry_s for report in reports if report.ran_dry_s != NEVER), default=None)
     if dry is None or dry >= end:
-        return Window(start, end), False
+        is_steady_loop = point.loop == "closed" and point.warm_up_s > 0 and not point.faults
+        return _between_replies(Window(start, end), rows) if is_steady_loop else Window(start, end), False
     warm, whole = Window(start, dry), Window(0.0, max(dry, 1e-3))
     sent_warm, sent = (sum(window.holds(row.sent_s) for row in rows) for window in (warm, whole))
     return (warm if dry > start and sent_warm >= WARM_SHARE_LEAST * sent else whole), True
 
 
+def _between_replies(window: Window, rows: Sequence[Row]) -> Window:
+    """Move both ends of a window back to the last reply before them, so that it spans the time that its blocks took.
+
+    It holds the same replies as before. With a block every two seconds, the throughput in a fixed window of eight would
+    be off by up to a quarter. The end stays if it follows the longest gap of all, because that may be a stall.
+    """
+    replies = [row.done_s for row in rows if row.is_done]
+    first, last = (max((at for at in replies if at < edge), default=NEVER) for edge in (window.start_s, window.end_s))
+    if not NEVER < first < last:
+        return window
+    is_stalled = window.end_s - last > longest_gap(replies, first, last)
+    return Window(nextafter(first, inf), window.end_s if is_stalled else nextafter(last, inf))
+
+
 def began(row: Row, is_open: bool) -> float:
-    """Return the time from which latency counts: the due time in an open loop, and the send time in a closed loop."""
-    return row.due_s if is_open else row.sent_s
+    """Return the time from which latency counts: the due time, or the send time in a closed loop that has none.
+
+    A real closed loop makes a transaction due when an earlier one completes. Its wait for a busy session thus counts,
+    as does its wait in another system's adapter.
+    """
+    return row.due_s if is_open or row.due_s else row.sent_s
 
 
 def client_figures(
@@ -233,7 +255,7 @@ def client_figures(
 
     Latency covers the transactions that began in the window. Throughput counts those that completed in it.
     """
-    mine = [row for row in rows if window.holds(began(row, is_open)) and (is_open or row.sent_s != NEVER)]
+    mine = [row for row in rows if window.holds(began(row, is_open))]
     good = [row for row in mine if row.is_done]
     failed = [row for row in mine if not row.is_done]
     done = [row for row in rows if row.is_done and window.holds(row.done_s)]
@@ -249,6 +271,7 @@ def client_figures(
         "operations_per_s": sum(operations.get(row.number, 1) for row in done) / window.length_s,
         "latency": latency_of([row.done_s - began(row, is_open) for row in good]),
         "proof_latency": latency_of([row.proven_s - began(row, is_open) for row in good if row.proven_s != NEVER]),
+        "mean_in_flight": sum(row.done_s - row.sent_s for row in done) / window.length_s,
         "by_kind": dict(Counter(row.kind for row in done)),
         "timeline": per_second([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),
         "longest_gap_s": longest_gap([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),

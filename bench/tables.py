@@ -3,9 +3,20 @@
 from collections.abc import Sequence
 
 from bench.confidence import Estimate
+from bench.curves import offered
 from bench.goals import Verdict, floor_of, latency_unit_ms, outside_us
-from bench.series import Figure, latency_ms, series_of, total_cpu_us_per_tx
-from bench.stats import median
+from bench.series import (
+    FIGURES,
+    Figure,
+    conditions_of,
+    counterparts,
+    group,
+    latency_ms,
+    load_of,
+    series_of,
+    total_cpu_us_per_tx,
+)
+from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of, mean_phases
 from p2pledger.sim.wan import Wan
 
@@ -159,13 +170,57 @@ def systems(points: Sequence[PointResult]) -> Table:
         "CPU µs/tx, all processes": total_cpu_us_per_tx,
         "of which clients": lambda point: point.clients_us_per_tx,
     }
-
-    def cell(values: Sequence[float]) -> str:
-        spread = f" ({min(values):,.0f} to {max(values):,.0f})" if len(values) > 1 else ""
-        return number(median(values) if values else None, 0) + spread
-
-    rows = [(one.first.name, *(cell(one.values(figure)) for figure in figures.values())) for one in series_of(points)]
+    rows = [(one.first.name, *(_range(one.values(figure)) for figure in figures.values())) for one in series_of(points)]
     return ("Median (range)", *figures), rows
+
+
+def side_by_side(points: Sequence[PointResult]) -> Table:
+    """Tabulate throughput against latency as the load grows, for every load that another system had too.
+
+    Each cell is the median over the rounds, with its range. A ratio is first taken within each round.
+    """
+    figures = FIGURES["throughput_tps"], latency_ms("p50_s"), latency_ms("p99_s"), _mean_in_flight
+    ours = series_of(one for one in points if one.n and not one.release)
+    rows: list[tuple[str, ...]] = []
+    for series in (one for stage in group(ours, lambda one: one.first.stage) for one in sorted(stage, key=offered)):
+        by_round = {one.round: one for one in series.rounds}
+        others = series_of(other for one in series.rounds for other in counterparts(one, points))
+        for system in (series, *others) if others else ():
+            ratios = [
+                [found for one in system.rounds if (found := ratio(figure(by_round[one.round]), figure(one)))]
+                for figure in figures[:2]
+            ]
+            rows.append(
+                (
+                    f"{series.first.stage} n={series.first.n}, {load_of(series.first)}",
+                    conditions_of(system.first)["system"],
+                    *(_range(system.values(figure)) for figure in figures),
+                    *("" if system is series else _range(values, 2) for values in ratios),
+                )
+            )
+    return (
+        "Load",
+        "System",
+        "tx/s",
+        "p50 ms",
+        "p99 ms",
+        "really in flight",
+        "our tx/s ÷ theirs",
+        "our p50 ÷ theirs",
+    ), rows
+
+
+def _mean_in_flight(point: PointResult) -> float | None:
+    """Return the measured number in flight. Releases do not record it, but it follows from their latency."""
+    if point.mean_in_flight is None and point.latency is not None:
+        return point.throughput * point.latency.avg_s
+    return point.mean_in_flight
+
+
+def _range(values: Sequence[float], digits: int = 0) -> str:
+    """Format the median of some values, followed by their range if there are several."""
+    spread = f" ({number(min(values), digits)} to {number(max(values), digits)})" if len(values) > 1 else ""
+    return number(median(values) if values else None, digits) + spread
 
 
 def phases(points: Sequence[PointResult]) -> Table:

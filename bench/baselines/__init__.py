@@ -1,44 +1,40 @@
 """Benchmark other systems in the same run, on the same machine, with the same load processes and transaction bytes.
 
 Like any external system, each is reached through an adapter command that reads transactions as JSON lines
-(`AdapterSession` in bench/sessions.py). CAVEATS and README.md say which work each system does not do.
+(`AdapterSession` in bench/sessions.py). `loading.CAVEATS` and README.md say which work each system does not do.
 """
 
 import glob
-import math
-import random
 import shutil
 import socket
 import sys
-import time
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from importlib.util import find_spec
-from itertools import islice
 from pathlib import Path
 
 import msgspec
 import trio
 
 from bench.baselines.links import PeerLinks, peer_links
-from bench.baselines.released import run_release
+from bench.baselines.loading import Loading
+from bench.baselines.released import run_release, run_stage
 from bench.baselines.servers import Servers, cometbft, etcd, postgres
-from bench.load import Due, run_load
-from bench.load_plan import ClientPlan
-from bench.population import PlannedTransaction, Population
+from bench.baselines.transactions import SignedTransactions
 from bench.progress import ProgressDisplay
-from bench.scenario import COMETBFT_TUNINGS, Baseline, Point, Scenario
-from bench.stats import arrivals, ratio
-from bench.summary import PointResult, client_figures, clients_us_per_tx, window_of
-from p2pledger.demo.cluster import Cluster
+from bench.scenario import COMETBFT_TUNINGS, Baseline, Point, Rival, Scenario, Stage
+from bench.summary import PointResult
 from p2pledger.primitives.errors import Unavailable
 
 SERVERS = 3
 VALIDATORS = 4
+CLIENTS = 2
 POOL_TPS_LEAST = 6_000
 IN_FLIGHT_FACTORS = {"cometbft": 3}
-"""Without mempool gossip, transactions wait for their node's turn, so it takes more of them to reach the peak."""
+"""For a scenario's `baselines`, which look for each system's own peak. Without mempool gossip, transactions wait for
+their node's turn, so it takes more of them to reach it. A stage's `compare_with` has no such factor.
+"""
 COMETBFT = Path(__file__).with_name("cometbft")
 INSTALL = {
     "cometbft": "https://go.dev/dl, 1.21 or newer",
@@ -48,15 +44,6 @@ INSTALL = {
     "grpc": "python -m pip install --require-hashes -r requirements/bench.txt",
     "asyncpg": "python -m pip install --require-hashes -r requirements/bench.txt",
 }
-CAVEATS = {
-    "pysyncobj": "3 nodes, crash faults only, no signatures; its journal is a memory map that is not synced",
-    "etcd": "3 nodes, crash faults only, no signatures, no TLS; fsync on; gRPC from Python",
-    "postgres": "1 server, no replication, no signatures, no TLS; synchronous_commit and fsync on",
-    "cometbft": "tuned for throughput: no mempool gossip, batch verification; no contracts, receipts or state tree",
-    "cometbft-latency": "tuned for latency: mempool gossip, short timers; no contracts, receipts or state tree",
-    "external": "its guarantees depend on the adapter command",
-}
-NO_WAN = "; the scenario's wan does not apply, because the benchmark runs no links between its nodes"
 
 
 def _program(name: str) -> str:
@@ -73,12 +60,14 @@ def _require_module(name: str) -> None:
         raise Unavailable(f"the Python package {name} is not installed: {INSTALL[name]}")
 
 
-async def _cometbft_program() -> str:
+async def _cometbft_program(show: ProgressDisplay) -> str:
     """Build the CometBFT program next to this file, using Go's build cache. Raise Unavailable if that fails."""
     compiler = shutil.which("go")
     if compiler is None:
         raise Unavailable(f"go is not installed: {INSTALL['cometbft']}")
     program = Path("build/bench/cometbft").absolute()
+    if not program.exists():
+        show.step("building CometBFT, which takes a few minutes the first time")
     command = [compiler, "build", "-o", str(program), "."]
     built = await trio.run_process(command, cwd=COMETBFT, capture_stderr=True, check=False)
     if built.returncode:
@@ -114,8 +103,10 @@ async def run_baseline(
     """
     folder.mkdir(parents=True)
     wan, seed = scenario.baseline_wan, scenario.seed
-    loading = partial(_Loading, name, scenario, folder, show)
-    try:
+    stage = _own_stage(name, scenario)
+    signed = SignedTransactions(stage, seed, folder)
+    loading = partial(Loading, name, stage, folder, show, signed)
+    with _skipping(name, missing, show):
         match name:
             case "pysyncobj":
                 _require_module("pysyncobj")
@@ -126,26 +117,63 @@ async def run_baseline(
                 _require_module("grpc")
                 async with etcd(_program("etcd"), folder, free_ports(2 * SERVERS), wan, seed) as servers:
                     command = (sys.executable, "-m", "bench.baselines.etcd_client", *servers.endpoints)
-                    points.append(await loading(servers, [command] * 2).peak())
+                    points.append(await loading(servers, [command] * CLIENTS).peak())
             case "postgres":
                 _require_module("asyncpg")
                 async with postgres(_program("initdb"), _program("postgres"), free_ports(1)[0]) as servers:
                     command = (sys.executable, "-m", "bench.baselines.postgres_client", *servers.endpoints)
-                    points.append(await loading(servers, [command] * 2).peak())
+                    points.append(await loading(servers, [command] * CLIENTS).peak())
             case "release":
                 points += await run_release(scenario, folder, missing, show)
             case "cometbft" | "cometbft-latency":
-                program = (await _cometbft_program(), "-tuning", COMETBFT_TUNINGS[name])
                 for n in scenario.baseline_n:
-                    own = folder / f"n{n}"
-                    async with cometbft(program, own, free_ports(3 * n), wan, seed) as servers:
-                        command = (*program, "client", str(own), *servers.endpoints)
-                        size = None if scenario.baseline_n == (VALIDATORS,) else n
-                        loads = _Loading(name, scenario, own, show, servers, [command] * 2, size)
-                        await loads.peak_and_loads(points, earlier)
+                    size = None if scenario.baseline_n == (VALIDATORS,) else n
+                    first = next((one.stage for one in earlier if one.stage in COMETBFT_TUNINGS), None)
+                    loads = _with_open_loops(stage, scenario.baseline_loads, first)
+                    async with _cometbft(name, loads, n, size, signed, folder / f"n{n}", show) as loading_cometbft:
+                        await loading_cometbft.run(points, earlier)
+
+
+async def run_rival(
+    name: Rival,
+    stage: Stage,
+    n: int,
+    signed: SignedTransactions,
+    floor_s: float,
+    folder: Path,
+    points: list[PointResult],
+    missing: list[str],
+    show: ProgressDisplay,
+    earlier: Sequence[PointResult],
+) -> None:
+    """Run a stage's points on n validators of another system. The last arguments are as for `run_baseline`."""
+    folder.mkdir(parents=True)
+    with _skipping(name, missing, show):
+        if name == "release-0.3.0":
+            points += await run_stage(stage, n, signed.seed, floor_s, folder, show)
+            return
+        async with _cometbft(name, stage, n, None if stage.n == (VALIDATORS,) else n, signed, folder, show) as loading:
+            await loading.run(points, earlier)
+
+
+@contextmanager
+def _skipping(name: str, missing: list[str], show: ProgressDisplay) -> Iterator[None]:
+    try:
+        yield
     except Unavailable as error:
         show.step(f"{name}: skipped: {error}")
         missing.append(f"{name}: {error}")
+
+
+@asynccontextmanager
+async def _cometbft(
+    name: str, stage: Stage, n: int, size: int | None, signed: SignedTransactions, folder: Path, show: ProgressDisplay
+) -> AsyncIterator[Loading]:
+    """Start n validators of CometBFT on a new chain."""
+    program = (await _cometbft_program(show), "-tuning", COMETBFT_TUNINGS[name])
+    async with cometbft(program, folder, free_ports(3 * n), stage.wan, signed.seed) as servers:
+        command = (*program, "client", str(folder), *servers.endpoints)
+        yield Loading(name, stage, folder, show, signed, servers, [command] * stage.clients, size)
 
 
 def _pysyncobj_commands(folder: Path, links: PeerLinks) -> list[tuple[str, ...]]:
@@ -160,146 +188,28 @@ async def run_external(
 ) -> PointResult:
     """Run the workload of the scenario's first stage against an adapter command, with one load process."""
     folder.mkdir(parents=True)
-    return await _Loading("external", scenario, folder, show, Servers(), [command]).peak()
+    stage = _own_stage("external", scenario)
+    signed = SignedTransactions(stage, scenario.seed, folder)
+    return await Loading("external", stage, folder, show, signed, Servers(), [command]).peak()
 
 
-def _own_peak(scenario: Scenario) -> Point:
-    """Return the first stage's closed loop, from which the baselines take the size of theirs."""
-    closed = (point for stage in scenario.stages[:1] for point in stage.points if point.loop == "closed")
-    return next(closed, Point(name="peak"))
+def _own_stage(name: str, scenario: Scenario) -> Stage:
+    """Return a baseline's closed loop as a stage. Its workload and its size follow the scenario's first stage."""
+    first = scenario.stages[0] if scenario.stages else Stage(name=name, patients=100, points=(Point(name="peak"),))
+    ours = next((point for point in first.points if point.loop == "closed"), Point(name="peak"))
+    peak = Point(
+        name="peak",
+        in_flight=ours.in_flight * IN_FLIGHT_FACTORS.get(name, 1),
+        warm_up_s=scenario.baseline_seconds / 5,
+        duration_s=scenario.baseline_seconds,
+        pool_tps=max(POOL_TPS_LEAST, ours.pool_tps),
+    )
+    return msgspec.structs.replace(first, points=(peak,), wan=scenario.baseline_wan, clients=CLIENTS)
 
 
-def _peak_count(scenario: Scenario) -> int:
-    """Return the number of transactions that a closed loop may need."""
-    return int(max(POOL_TPS_LEAST, _own_peak(scenario).pool_tps) * 1.2 * scenario.baseline_seconds)
-
-
-@dataclass(frozen=True)
-class _Loading:
-    """The loads for one system, which has one adapter command per load process."""
-
-    name: str
-    scenario: Scenario
-    folder: Path
-    show: ProgressDisplay
-    servers: Servers
-    commands: Sequence[tuple[str, ...]]
-    size: int | None = None
-    """The number of nodes, if the scenario chose it."""
-
-    async def peak(self) -> PointResult:
-        """Measure the peak throughput in a closed loop."""
-        planned = list(_payloads(self.scenario, self.folder, _peak_count(self.scenario)))
-        return await self._run(self._point("peak"), planned, None)
-
-    async def peak_and_loads(self, keep: list[PointResult], earlier: Sequence[PointResult]) -> None:
-        """Measure the peak throughput, and then an open loop at each of the scenario's `baseline_loads`."""
-        count, loads = _peak_count(self.scenario), self.scenario.baseline_loads
-        planned = _payloads(self.scenario, self.folder, count + math.ceil(count * sum(loads)))
-        peak = await self._run(self._point("peak"), list(islice(planned, count)), None)
-        keep.append(peak)
-        first = next((one for one in earlier if one.stage in COMETBFT_TUNINGS and one.servers == self.size), peak)
-        if loads and not first.throughput:
-            raise Unavailable("its closed loop completed no transactions; raise baseline_seconds")
-        rng, of = random.Random(self.scenario.seed), None if first is peak else f"{first.stage}/{first.point}"
-        for load in loads:
-            name, rate = "quarter" if load == 0.25 else f"load-{100 * load:g}", load * first.throughput
-            point = msgspec.structs.replace(self._point(name), loop="open", load=load, of=of, rate=rate)
-            dues = arrivals(rate, point.warm_up_s + point.duration_s, point.arrivals, rng)
-            keep.append(await self._run(point, list(islice(planned, len(dues))), dues))
-
-    def _point(self, name: str) -> Point:
-        seconds = self.scenario.baseline_seconds
-        in_flight = _own_peak(self.scenario).in_flight * IN_FLIGHT_FACTORS.get(self.name, 1)
-        return Point(name=name, in_flight=in_flight, duration_s=seconds, warm_up_s=seconds / 5)
-
-    async def _run(
-        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
-    ) -> PointResult:
-        seconds, is_open = point.warm_up_s + point.duration_s, dues is not None
-        self.show.step(f"{self.name}: {CAVEATS[self.name]}")
-        links = self.servers.links
-        before_s, relay_before_s = self.servers.cpu_s(), links.cpu_s()
-
-        async def restart_count(start: float) -> None:  # Do not charge the servers for idling while clients start.
-            nonlocal before_s
-            await trio.sleep(max(0.0, start - time.monotonic()))
-            before_s = self.servers.cpu_s()
-
-        shares = self._shares(point, planned, dues)
-        with self.show.bar(f"{self.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
-            loaded = await run_load(self.folder / "clients", shares, progress=progress, meanwhile=[restart_count])
-        spent_s = self.servers.cpu_s() - before_s
-        window, ran_dry = window_of(point, loaded.reports, loaded.rows)
-        done = sum(row.is_done for row in loaded.rows)
-        cost = 1e6 * spent_s / done if spent_s and done else None
-        stages = self.scenario.stages
-        result = PointResult(
-            stage=self.name,
-            n=0,
-            point=point.name,
-            workload=stages[0].workload if stages else "minimal",
-            operations=1,
-            loop=point.loop,
-            wanted_rate=point.rate,
-            load=point.load,
-            load_of=point.outside_reference,
-            faults=[],
-            validators=[],
-            floor_before=None,
-            floor_after=None,
-            client_cpu_cores=sum(report.cpu_s for report in loaded.reports) / loaded.elapsed_s,
-            client_lateness_p99_s=max(report.lateness_p99_s for report in loaded.reports),
-            ran_dry=ran_dry,
-            relay_cpu_s=links.cpu_s() - relay_before_s,
-            wan=links.wan,
-            one_way_ms=links.wan.mean_one_way_ms(len(links.ports)) if links.wan else 0.0,
-            distance="relay" if links.wan else "",
-            servers=self.size,
-            in_flight=None if is_open else point.in_flight,
-            transaction_bytes=ratio(sum(len(one.data) for one in planned), len(planned)),
-            executed_before=0,
-            caveat=CAVEATS[self.name] + (NO_WAN if self.scenario.baseline_wan and not links.wan else ""),
-            servers_us_per_tx=cost,
-            clients_us_per_tx=clients_us_per_tx(loaded.reports, loaded.rows),
-            **client_figures(loaded.rows, window, is_open, {}),  # type: ignore[arg-type]
-        )
-        self.show.step(f"  {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
-        return result
-
-    def _shares(
-        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
-    ) -> list[tuple[ClientPlan, list[Due]]]:
-        count = len(self.commands)
-        items: list[list[Due]] = [[] for _ in self.commands]
-        for number, one in enumerate(planned):
-            items[number % count].append((number, one, 0.0 if dues is None else dues[number]))
-        return [
-            (
-                ClientPlan(
-                    index=index,
-                    is_open=dues is not None,
-                    in_flight=max(1, point.in_flight // count),
-                    until_s=point.warm_up_s + point.duration_s,
-                    drain_s=point.drain_s,
-                    proofs=0.0,
-                    out=str(self.folder / f"client-{index}.jsonl"),
-                    seed=self.scenario.seed,
-                    command=command,
-                ),
-                items[index],
-            )
-            for index, command in enumerate(self.commands)
-        ]
-
-
-def _payloads(scenario: Scenario, folder: Path, count: int) -> Iterator[PlannedTransaction]:
-    """Generate the transactions that p2pledger would receive, signed for a throwaway genesis."""
-    cluster = Cluster.create(folder / "payloads", 4)
-    stage = scenario.stages[0] if scenario.stages else None
-    workload = stage.workload if stage else "minimal"
-    patients = stage.patients if stage else 100
-    wallets = [cluster.wallet(name) for name in cluster.names]
-    population = Population(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
-    population.stock(workload, count, 0.0)
-    return population.plan(workload, count, 0.0)
+def _with_open_loops(stage: Stage, loads: Sequence[float], of_system: str | None) -> Stage:
+    """Add an open loop for each of these shares of the peak: that of another system, or else the stage's own."""
+    (peak,) = stage.points
+    open_loop = partial(msgspec.structs.replace, peak, loop="open", of=of_system and f"{of_system}/peak")
+    added = (open_loop(name="quarter" if load == 0.25 else f"load-{100 * load:g}", load=load) for load in loads)
+    return msgspec.structs.replace(stage, points=(peak, *added))

@@ -99,12 +99,13 @@ def write_manifests(scenario: Scenario, deployment: kubernetes.Deployment, versi
 def _without_baselines(scenario: Scenario) -> Scenario:
     if not scenario.stages:
         raise InvalidInput(f"the scenario {scenario.name} has only baselines, which run only on this machine")
-    return msgspec.structs.replace(scenario, baselines=())
+    stages = tuple(msgspec.structs.replace(stage, compare_with=()) for stage in scenario.stages)
+    return msgspec.structs.replace(scenario, baselines=(), stages=stages)
 
 
 def _noting_baselines(results: Results, scenario: Scenario, out: Path) -> Results:
     """List the baselines as skipped. Run here, they would be compared with validators on other hardware."""
-    skipped = [f"baseline {name}: baselines run only in a benchmark on one machine" for name in scenario.baselines]
+    skipped = [f"baseline {name}: baselines run only in a benchmark on one machine" for name in scenario.other_systems]
     results = msgspec.structs.replace(results, missing=[*results.missing, *skipped])
     write_json(out / RESULTS, results)
     return results

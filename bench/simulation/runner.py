@@ -59,7 +59,7 @@ def simulate_scenario(scenario: Scenario, costs: CostModel, out: Path, show: Pro
 
 def _not_simulated(scenario: Scenario) -> Iterator[str]:
     """Name the parts of a scenario that only a real run can follow."""
-    yield from (f"baseline {name} cannot be simulated" for name in scenario.baselines)
+    yield from (f"baseline {name} cannot be simulated" for name in scenario.other_systems)
     for stage in scenario.stages:
         keys = [key for key in ("prefill", "settings", "validator_cores") if getattr(stage, key)]
         keys += [key for key in ("proofs", "catch_up") if any(getattr(point, key) for point in stage.points)]

@@ -40,6 +40,8 @@ HEALTH_MIX: tuple[tuple[str, int], ...] = (
     ("revoke", 5),
 )
 """The share of each kind of transaction, in per cent."""
+_ONLY_KINDS = {"minimal": "record", "consents": "consent"}
+"""The workloads that have a single kind of transaction. Organisations sign records, and patients their own consents."""
 _COMPARTMENT_BYTES = 19
 """The encoded size of one compartment: a 16-byte handle with its header, a count, and the pair's header."""
 
@@ -235,7 +237,8 @@ class Population:
     def plan(
         self, workload: str, count: int, zipf: float, operations: int = 1, payload_bytes: int = 0
     ) -> Iterator[PlannedTransaction]:
-        """Yield `count` transactions of the workload `minimal` or `health`. For `health`, call `stock` first.
+        """Yield `count` transactions of the workload `minimal`, `consents` or `health`. For `health`, call `stock`
+        first.
 
         Raise InvalidInput if every patient has reached the limit on consents.
         """
@@ -243,7 +246,7 @@ class Population:
         kinds = [kind for kind, _ in HEALTH_MIX]
         weights = [weight for _, weight in HEALTH_MIX]
         for _ in range(count):
-            kind = "record" if workload == "minimal" else self.rng.choices(kinds, weights)[0]
+            kind = _ONLY_KINDS.get(workload) or self.rng.choices(kinds, weights)[0]
             patient = self.patients[law.draw(self.rng)]
             match kind:
                 case "record":

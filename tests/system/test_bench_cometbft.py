@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.run import load_results
+from bench.series import counterparts
 
 pytestmark = pytest.mark.extended("cometbft")
 
@@ -16,6 +17,18 @@ SCENARIO = """
 name = "one"
 baselines = ["cometbft-latency", "cometbft"]
 baseline_seconds = 5
+"""
+EQUAL = """
+name = "equal"
+floor_seconds = 0.1
+[[stages]]
+name = "s"
+patients = 16
+compare_with = ["cometbft", "release-0.3.0"]
+points = [
+    { name = "peak", in_flight = 100, warm_up_s = 0, duration_s = 2, drain_s = 60, pool_tps = 500 },
+    { name = "light", loop = "open", rate = 20, warm_up_s = 0, duration_s = 1, drain_s = 60 },
+]
 """
 
 
@@ -36,3 +49,16 @@ def test_cometbft_commits_our_transactions_or_is_named_as_left_out(tmp_path: Pat
     assert {one.wanted_rate for one in results.points[1::2]} == {results.points[0].throughput / 4}
     assert all(one.clients_us_per_tx and one.servers_us_per_tx for one in results.points)
     assert all(one.succ > 0 and one.fail == 0 for one in results.points)
+
+
+@pytest.mark.timeout(1_200)
+def test_the_systems_of_a_stage_get_the_same_loads(tmp_path: Path) -> None:
+    scenario, out = tmp_path / "equal.toml", tmp_path / "out"
+    scenario.write_text(EQUAL)
+    subprocess.run([sys.executable, "-m", "bench", "run", str(scenario), "--out", str(out)], check=True)
+    results = load_results(out)
+    expected = ["cometbft", "0.3.0 s"] if shutil.which("go") else ["0.3.0 s"]
+    ours = [one for one in results.points if one.stage == "s"]
+    assert [[other.stage for other in counterparts(one, results.points)] for one in ours] == [expected] * 2
+    assert all(one.succ > 0 and one.fail == 0 for one in results.points)
+    assert len({one.succ for one in results.points if one.loop == "open"}) == 1, "the same due times"

@@ -42,6 +42,14 @@ def test_a_large_payload_does_not_join_the_curve_of_small_transactions():
     assert labels(curves) == ("p2pledger, n=4, minimal", ["no payload", "4,096 B payload"])
 
 
+def test_a_single_open_loop_starts_the_curve_of_the_closed_loops():
+    closed = [point(point=f"c{size}", in_flight=size) for size in (6_000, 500)]
+    assert [[one.first.point for one in curve.points] for curve in load_curves([*closed, open_loop(800)])] == [
+        ["r800", "c500", "c6000"]
+    ]
+    assert labels(load_curves([*closed, open_loop(800), open_loop(20)]))[1] == ["steady", "closed loops"]
+
+
 def test_each_network_has_its_own_scaling_curve():
     far = [point(stage="far", n=n, wan=Wan(preset="europe")) for n in (7, 4)]
     near = [point(stage="long", executed_before=2_000_000), point(), *(point(stage="more", n=n) for n in (7, 10))]

@@ -105,6 +105,50 @@ def test_each_figure_is_compared_with_the_better_cometbft_of_its_round() -> None
     assert tables.systems(rounds)[1][2][:2] == ("cometbft peak", "4,000 (400 to 4,000)")
 
 
+def closed(in_flight: int, throughput: float, system: str = "", **fields: object) -> PointResult:
+    other = {"stage": system, "n": 0, "validators": []} if system else {}
+    return point(point=f"flight-{in_flight}", in_flight=in_flight, throughput=throughput, **other | fields)
+
+
+def test_peaks_are_compared_only_at_equal_numbers_in_flight() -> None:
+    ours = [closed(6_000, 6_000.0), closed(12_000, 6_600.0)]
+    quick = closed(6_000, 3_000.0, "cometbft-latency")
+    equal, more = closed(6_000, 5_000.0, "cometbft"), closed(18_000, 6_000.0, "cometbft")
+    assert [values(*ours, quick, equal, more)[goal] for goal in ("B1", "B1-best")] == [1.2, 1.1]
+    assert "B1" not in values(*ours, quick, more), "only the weaker configuration had as many in flight"
+
+
+def test_many_senders_have_a_figure_of_their_own() -> None:
+    few = [closed(6_000, 6_000.0), closed(6_000, 5_000.0, "cometbft"), closed(6_000, 1.0, "cometbft-latency")]
+    many = [closed(6_000, 3_000.0, workload="consents"), closed(6_000, 4_000.0, "cometbft", workload="consents")]
+    assert [values(*many, *few)[goal] for goal in ("B1", "B1-best", "B1-senders")] == [1.2, 1.2, 0.75]
+
+
+def test_release_three_is_compared_at_the_same_load_and_by_the_largest_validator() -> None:
+    sizes = [validator(rss_max_bytes=100)] * 3
+    ours = closed(6_000, 3_000.0, workload="health", validators=[*sizes, validator(rss_max_bytes=260)])
+    old = changed(ours, release="0.3.0", point="peak", throughput=2_500.0)
+    old = changed(old, validators=[*sizes, validator(rss_max_bytes=200)])
+    assert values(old, ours) == {"B14-health": 1.2, "B14-memory": 1.3}
+    assert values(changed(old, in_flight=2_000), ours) == {}
+
+
+def test_the_systems_stand_side_by_side_from_the_lightest_load_to_the_heaviest() -> None:
+    rounds = []
+    for turn, speed in enumerate((1.0, 0.5, 2.0)):
+        slow = {"round": turn, "latency": latency_of([0.4])}
+        rounds += [closed(6_000, 4_000 * speed, "cometbft", **slow), closed(500, 1_000 * speed, "cometbft", **slow)]
+        rounds += [closed(size, tps * speed, round=turn) for size, tps in ((6_000, 6_000), (500, 3_000), (9, 90))]
+    rows = tables.side_by_side(rounds)[1]
+    assert [(load.split()[2], system, tps.split()[0]) for load, system, tps, *_ in rows] == [
+        ("500", "p2pledger", "3,000"),
+        ("500", "cometbft", "1,000"),
+        ("6,000", "p2pledger", "6,000"),
+        ("6,000", "cometbft", "4,000"),
+    ]
+    assert rows[3][-2:] == ("1.50 (1.50 to 1.50)", "0.50 (0.50 to 0.50)")
+
+
 def test_a_run_without_native_code_is_held_against_the_release_in_every_figure() -> None:
     """The release runs first; its quarter is neither its peak nor ours."""
     quarter = {"point": "quarter", "loop": "open", "load": 0.25}

@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.baselines.transactions import SignedTransactions
 from bench.load_plan import ClientPlan, SessionPlan, read_plan, write_plan
 from bench.population import HEALTH_MIX, KINDS, PlannedTransaction, Population
+from bench.scenario import Point, Stage
 from p2pledger.chain.transaction import check_signatures, parse
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.registry import decode_operations
 from p2pledger.primitives.errors import InvalidInput
@@ -51,6 +53,23 @@ def test_the_health_mix_has_its_shares(cluster: Cluster) -> None:
         assert one.signatures == (2 if one.kind == "identity" else 1)
     access = next(one for one in planned if one.kind == "access")
     assert isinstance(decode_operations(parse(access.data).envelope.operations)[0], AccessRequest)
+
+
+def test_every_patient_signs_consents_with_a_key_of_her_own(cluster: Cluster) -> None:
+    population = population_of(cluster, patients=5)
+    planned = [parse(one.data) for one in population.plan("consents", 40, 0.0)]
+    assert {one.body.sender for one in planned} == {patient.sender.key.public for patient in population.patients}
+    assert not any(one.body.cosigners for one in planned)
+    assert all(isinstance(decode_operations(one.envelope.operations)[0], ConsentGrant) for one in planned)
+
+
+def test_other_systems_share_transactions_but_none_gets_one_twice(tmp_path: Path) -> None:
+    point = Point(name="peak")
+    signed = SignedTransactions(Stage(name="s", patients=4, senders=4, points=(point,)), 1, tmp_path)
+    first = signed.first(point, 6, set())
+    later = signed.first(point, 6, {one.data for one in first[:4]})
+    assert later[:2] == first[4:] and len({*first, *later}) == 10
+    assert signed.first(point, 6, set()) == first
 
 
 def test_each_sender_counts_without_gaps_and_stays_in_its_session(cluster: Cluster) -> None:

@@ -1,15 +1,18 @@
 """Scenario files: those that come with the source are good, and mistakes are named."""
 
+import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from bench.baselines.released import plan_for
+from bench.baselines.released import plan_for, stage_plan
 from bench.scenario import SCENARIOS, load, parse, scaled
 from bench.validators import verify_threads
 from p2pledger.primitives.errors import InvalidInput
 
 STAGE = 'name = "x"\n[[stages]]\nname = "s"\n[[stages.points]]\nname = "p"\n'
+COMPARED = STAGE.replace('"s"', '"s"\ncompare_with = ["cometbft", "release-0.3.0"]')
 
 
 @pytest.mark.parametrize("path", sorted(SCENARIOS.glob("*.toml")), ids=lambda path: path.stem)
@@ -35,6 +38,12 @@ def test_each_shipped_scenario_is_good_and_has_its_files_name(path: Path) -> Non
         (STAGE.replace('"s"', '"s"\nwan = { los = 0.1 }'), "wan has no key 'los'"),
         (STAGE.replace('"s"', '"s"\nwan = { preset = "mars" }'), "x.toml: .*unknown preset 'mars'"),
         ("name = ", "x.toml"),
+        (COMPARED.replace('"s"', '"s"\nworkload = "health"'), "one signature per transaction"),
+        (COMPARED + 'workload = "health"\n', "one signature per transaction"),
+        (COMPARED.replace('"s"', '"s"\nworkload = "consents"'), "0.3.0 has no workload consents"),
+        (COMPARED + 'proofs = 0.1\nfaults = [{ at_s = 1, do = "crash" }]\n', "cannot run with faults, proofs"),
+        ('baselines = ["cometbft"]\n' + COMPARED, "both baselines and compare_with"),
+        (COMPARED + COMPARED.replace('name = "x"', "").replace('"s"', '"t"'), "compared with cometbft, p, p"),
     ],
 )
 def test_a_mistake_is_refused_with_its_place(text: str, words: str) -> None:
@@ -71,12 +80,23 @@ def test_validators_get_verify_threads_for_their_share(n: int, processors: int, 
 
 def test_an_earlier_release_gets_the_peaks_and_quarters_of_the_same_stages() -> None:
     """It refuses keys that it does not know, so it gets a file of its own."""
-    pairs = load(SCENARIOS / "pairs.toml")
+    pairs = load(SCENARIOS / "release.toml")
     stages = parse(plan_for(pairs), "plan").stages
     assert [(one.name, one.workload) for one in stages] == [(one.name, one.workload) for one in pairs.stages]
     loads = [[(point.name, point.load) for point in one.points] for one in stages]
     assert loads == [[("peak", None), ("quarter", 0.25)], [("peak", None)]]
     assert {point.duration_s for one in stages for point in one.points} == {pairs.baseline_seconds}
+
+
+def test_release_three_gets_the_same_stage_with_the_rates_that_were_found() -> None:
+    stage = load(SCENARIOS / "pairs.toml").stages[0]
+    peak, quarter, *_ = stage.points
+    stage = msgspec.structs.replace(stage, n=(4, 7), points=(peak, msgspec.structs.replace(quarter, rate=800.0)))
+    plan = stage_plan(stage, 7, 3, 0.3).decode()
+    assert "compare_with" not in json.loads(plan)["stages"][0]
+    scenario = parse(plan, "plan.json")
+    assert (scenario.seed, scenario.stages[0].n, scenario.stages[0].points[0]) == (3, (7,), peak)
+    assert scenario.stages[0].points[1].rate == 800
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

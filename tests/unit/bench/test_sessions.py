@@ -1,10 +1,13 @@
 """A session at a node that is busy: the load itself must not make transactions fail."""
 
+import time
+
 import pytest
 import trio
 import trio.testing
 
-from bench.load_plan import PlanItem, SessionPlan, TimingLog
+from bench.client import Client
+from bench.load_plan import ClientPlan, PlanItem, SessionPlan, TimingLog
 from bench.sessions import LedgerSession
 from p2pledger.execution.windows import EMPTY, WINDOW
 from p2pledger.health_wire.api import SubmitMany
@@ -58,3 +61,18 @@ async def test_what_found_a_node_busy_stays_in_the_window_of_nonces(busy, autoju
             nursery.cancel_scope.cancel()
     assert set(timings.code) == {Code.OK}
     assert {place + 1: tried for place, tried in enumerate(timings.retries) if tried} == busy
+
+
+async def test_a_closed_loop_doubles_until_it_has_its_number_in_flight(autojump_clock) -> None:
+    plan = ClientPlan(0, False, 3_000, 60.0, 1.0, 0.0, "", 1, command=("never-started",))
+    client = Client(plan, [PlanItem(place, 0, 0, b"", place, b"", 0.0) for place in range(10_000)])
+    client.start = time.monotonic()
+    with trio.move_on_after(0.01):
+        await client._keep_full()
+    sizes = []
+    for _ in range(4):
+        sizes.append(client.in_flight)
+        for _ in range(client.in_flight if len(sizes) < 4 else 0):
+            client.on_done()
+    assert sizes == [1_000, 2_000, 3_000, 3_000]
+    assert all(client.timings.due[: client.next]), "latency counts from when a transaction joins the loop"

@@ -23,7 +23,8 @@ def test_a_stall_of_the_system_is_in_the_latency_of_all_that_were_due_meanwhile(
     found = client_figures(rows, WINDOW, True, {})["latency"]
     assert found.p95_s == pytest.approx(4.51)  # type: ignore[attr-defined]
     assert found.max_s == pytest.approx(5.01)  # type: ignore[attr-defined]
-    assert client_figures(rows, WINDOW, False, {})["latency"].max_s == pytest.approx(0.01)  # type: ignore[attr-defined]
+    without_due_times = [one._replace(due_s=0.0) for one in rows]
+    assert client_figures(without_due_times, WINDOW, False, {})["latency"].max_s == pytest.approx(0.01)  # type: ignore[attr-defined]
 
 
 def test_what_was_due_and_never_sent_has_failed() -> None:
@@ -49,7 +50,7 @@ def test_a_window_ends_where_there_was_nothing_left_to_send() -> None:
     point = Point(name="peak", warm_up_s=2, duration_s=8)
     full, dry = ClientReport(1.0, 0.0, NEVER), ClientReport(1.0, 0.0, 5.0)
     rows = [row(number, 0, number / 10, number / 10 + 0.1) for number in range(50)]
-    assert window_of(point, [full, full], rows) == (Window(2, 10), False)
+    assert window_of(point, [full, full], rows) == (Window(pytest.approx(1.9), 10), False)
     assert window_of(point, [full, dry], rows) == (Window(2, 5), True)
 
 
@@ -128,3 +129,23 @@ def test_a_window_that_shows_no_steady_state_is_pointed_out() -> None:
     assert "completed only 68 tx/s" in doubt_about(point(loop="open", send_rate=105.0, throughput=68.0))
     assert doubt_about(point(loop="open", send_rate=105.0, throughput=98.0)) == ""
     assert doubt_about(point(throughput=0.0, faults=[FaultNote(1.0, "crash 0")])) == ""
+
+
+def test_a_closed_loop_counts_the_wait_for_a_busy_session() -> None:
+    """Other systems' adapters accept a transaction at once, so their latency includes that wait too."""
+    figures = client_figures([row(0, 1.0, 1.5, 2.0)], Window(0.0, 3.0), False, {})
+    assert figures["latency"].p50_s == 1.0
+    assert figures["mean_in_flight"] == pytest.approx(0.5 / 3), "it was not in flight while it waited"
+
+
+@pytest.mark.parametrize("warm_up_s", [3.1, 4.0, 5.0, 5.9])
+def test_large_blocks_give_the_same_throughput_wherever_the_window_starts(warm_up_s: float) -> None:
+    """A block of 30 every three seconds: a fixed window of eight seconds holds two or three of them."""
+    rows = [row(number, 0, number // 30 * 3, number // 30 * 3 + 3) for number in range(150)]
+    window, _ = window_of(Point(name="peak", warm_up_s=warm_up_s, duration_s=8), [], rows)
+    assert client_figures(rows, window, False, {})["throughput"] == pytest.approx(10)
+
+
+def test_a_stall_at_the_end_stays_in_the_window() -> None:
+    rows = [row(number, 0, number, number + 1) for number in range(5)]
+    assert window_of(Point(name="peak", warm_up_s=1.5, duration_s=8), [], rows)[0].end_s == 9.5
