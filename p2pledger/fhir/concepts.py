@@ -6,8 +6,9 @@ being about it, such as the reaction of an allergy ("anxiety") or the advice on 
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any
+
+from p2pledger.primitives.codec import Value
 
 _CONCEPTS = frozenset(
     {"code", "type", "category", "class", "specialty", "serviceType", "serviceCategory", "appointmentType", "event"}
@@ -36,8 +37,7 @@ _NOT_ABOUT_CARE = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Concept:
+class Concept(Value, frozen=True):
     """A CodeableConcept, a Coding or a title."""
 
     codings: tuple[tuple[str, str, str], ...]

@@ -9,13 +9,13 @@ itself, from the patient's consents, and the custodian service asks its node.
 
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
 from itertools import compress
 from typing import TypeAlias
 
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import record_handle
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import Millis
 from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
 from p2pledger.records.chart_index import ChartIndex
@@ -29,8 +29,7 @@ _NAMED_MAX = 256
 _BLANK = b"\xff" * 32
 
 
-@dataclass(frozen=True, slots=True)
-class RequestVariant:
+class RequestVariant(Value, frozen=True):
     """One way of making a request. The fields are arguments of `ask_for`."""
 
     card: ConsentCard | None
@@ -40,8 +39,7 @@ class RequestVariant:
     """Whether the request lists each record, as a consent limited to certain records requires."""
 
 
-@dataclass(frozen=True, slots=True)
-class RecordGroup:
+class RecordGroup(Value, frozen=True):
     """The records of one request."""
 
     variant: RequestVariant
@@ -49,8 +47,7 @@ class RecordGroup:
     """Their positions in the chart's index, in ascending order."""
 
 
-@dataclass(frozen=True, slots=True)
-class RequestTerms:
+class RequestTerms(Value, frozen=True):
     """What all requests of one search have in common."""
 
     organisation: bytes
@@ -99,8 +96,7 @@ def unsigned_request(terms: RequestTerms, index: ChartIndex, variant: RequestVar
     )
 
 
-@dataclass(frozen=True, slots=True)
-class RequestSearch:
+class RequestSearch(Value, frozen=True):
     """The search of one chart for one reader."""
 
     index: ChartIndex

@@ -156,12 +156,12 @@ class Queue:
         ((refused,),) = connection.run(
             connection.server_sql.append_batches,
             kind=self._kind,
-            stripes=sorted({key[0] % _STRIPES for _, key, _ in items if key}),
-            need_batches=[batch for batch, _ in needs],
-            need_groups=[key for _, key in needs],
-            item_batches=[batch for batch, _, _ in items],
-            item_groups=[key for _, key, _ in items],
-            item_values=[value for _, _, value in items],
+            stripes=_numbers(sorted({key[0] % _STRIPES for _, key, _ in items if key})),
+            need_batches=_numbers(batch for batch, _ in needs),
+            need_groups=_strings(key for _, key in needs),
+            item_batches=_numbers(batch for batch, _, _ in items),
+            item_groups=_strings(key for _, key, _ in items),
+            item_values=_strings(value for _, _, value in items),
         )
         return set(refused)
 
@@ -179,6 +179,15 @@ class Queue:
         number, key, sealed = row
         group, value = self._store.keys.open(sealed, place_of_item(self._name, key), self._store.location)
         return Item(number, value, group, claimed_until_ms)
+
+
+def _numbers(values: Iterable[int]) -> str:
+    """Write a PostgreSQL array. For the driver to convert a list takes longer than the rest of an append."""
+    return "{" + ",".join(map(str, values)) + "}"
+
+
+def _strings(values: Iterable[bytes]) -> str:
+    return "{" + ",".join([rf"\\x{one.hex()}" for one in values]) + "}"
 
 
 def place_of_item(queue: str, group_key: bytes) -> bytes:

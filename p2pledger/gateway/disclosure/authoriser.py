@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import NoReturn
 
 import trio
+from msgspec import structs
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import refusal
@@ -32,14 +33,14 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream.notices import WITHHELD
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
 
 ACCESS_MS = 60_000
 """How long an access stays valid. It only has to last until its response is sent."""
 
 
-@dataclass(frozen=True, slots=True)
-class Verdict:
+class Verdict(Value, frozen=True):
     """What the chain has decided about some records of one chart."""
 
     grant: Grant
@@ -119,11 +120,11 @@ class Authoriser:
     ) -> Prediction:
         """Return those of a patient's records that the chain should allow."""
         withheld = set[str]()
-        labeller = replace(self.labeller, upstream=self.labeller.upstream.noting(withheld))
+        labeller = replace(self.labeller, upstream=self.labeller.upstream.noting(withheld)) if items else self.labeller
         prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose, shared))
         # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
         if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):
-            return replace(prediction, warnings=(*prediction.warnings, WITHHELD))
+            return structs.replace(prediction, warnings=(*prediction.warnings, WITHHELD))
         return prediction
 
     async def predict_by_id(
@@ -207,9 +208,9 @@ class Authoriser:
         requester, chart, index = prediction.requester, prediction.chart, await prediction.index_for(places)
         outcome = await self._outcome(query, Visit(requester, patient), chart.rules, index)
         basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
-        grant = Grant(basis, chart.pid, requester.purpose, outcome.access_ids, outcome.leases)
+        accesses, covers_sensitive = (outcome.access_ids, outcome.leases), chart.rules.opens_all_sensitive(requester)
         return Verdict(
-            replace(grant, covers_sensitive=chart.rules.opens_all_sensitive(requester)),
+            Grant(basis, chart.pid, requester.purpose, *accesses, covers_sensitive=covers_sensitive),
             frozenset(place for at, place in enumerate(places) if at in outcome.places),
             is_refusal=not outcome.places and bool(chart.rules.predict(requester, index)),
         )

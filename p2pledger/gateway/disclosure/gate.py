@@ -22,6 +22,7 @@ from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.search.paging import WHOLE, Result, Slice
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.codec import Value
 
 C = TypeVar("C", bound="Result | Unopened")
 _KEY = object()
@@ -31,8 +32,7 @@ class NotGranted(AssertionError):
     """A record has reached the gate without a grant. This is a defect of the gateway, and nothing is sent."""
 
 
-@dataclass(frozen=True, slots=True)
-class Unopened:
+class Unopened(Value, frozen=True):
     """A result whose content a source has yet to fetch or decrypt."""
 
     key: str
@@ -40,8 +40,7 @@ class Unopened:
     """The month of its clinical date, such as 202611, if the source knows that without the content."""
 
 
-@dataclass(frozen=True, slots=True)
-class Opened:
+class Opened(Value, frozen=True):
     """The records that a source has fetched or decrypted for one page, with their grants."""
 
     records: Sequence[GrantedRecord] = ()

@@ -5,7 +5,8 @@ that any chart might have, so neither the answer nor the log reveals that hidden
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+
+from msgspec.structs import replace
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
@@ -14,13 +15,13 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
 
 _Labels = Sequence[str]
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Prediction:
+class Prediction(Value, frozen=True, eq=False):
     """The records of one chart that the chain should allow. Nothing may be shown on this basis alone."""
 
     chart: "PatientChart"
@@ -45,8 +46,7 @@ class Prediction:
         return index
 
 
-@dataclass(frozen=True, slots=True)
-class PatientChart:
+class PatientChart(Value, frozen=True):
     """The state that decides access to one patient's records at their custodian."""
 
     directory: MemberDirectory

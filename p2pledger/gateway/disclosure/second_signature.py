@@ -57,8 +57,10 @@ def _overlap(own: SmartScope, other: SmartScope) -> SmartScope | None:
 
 async def requester_of(query: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
     """Return the identity under which the chain is asked for a read, with its second signer. Raise RequestError."""
+    if query.cosigner is None:
+        return requester_for(query, member, directory, for_ms)
     alone = requester_for(replace(query, cosigner=None), member, directory, for_ms)
-    return alone if query.cosigner is None else await _with_colleague(alone, query.cosigner, query, directory)
+    return await _with_colleague(alone, query.cosigner, query, directory)
 
 
 async def _with_colleague(

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.grants import NAME_MAX, Basis, Grant, GrantedRecord, truncate
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.vault.details_wire import RECORDS_MAX, AccessDetail, Action, Requestor, Result
@@ -28,8 +29,7 @@ STORE_SWITCHED = Fault(
 _log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class Origin:
+class Origin(Value, frozen=True):
     """The sender of a request, the gateway that received it, and the queue for its access details."""
 
     queue: DetailQueue
@@ -38,8 +38,7 @@ class Origin:
     requestor: Requestor
 
 
-@dataclass(frozen=True, slots=True)
-class LogEntry:
+class LogEntry(Value, frozen=True):
     """How the patient's log describes an answer."""
 
     action: Action

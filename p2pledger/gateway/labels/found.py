@@ -1,12 +1,12 @@
 """The result of one search for related records, indexed by what the label lookups ask of it."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
 
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.referrers import REFERRERS
+from p2pledger.primitives.codec import Value
 
 Key: TypeAlias = tuple[str, str]
 """A resource type, and an id or an identifier (`system|value`)."""
@@ -14,8 +14,7 @@ Referrer: TypeAlias = tuple[str | None, ExtractedResource]
 """The type that a reference gives, and the record that has the reference."""
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(Value, frozen=True):
     """The records that a search of one chart has found."""
 
     items: Sequence[ExtractedResource]

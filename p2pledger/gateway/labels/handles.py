@@ -6,7 +6,6 @@ depend on the records that the upstream server returned, never on the search tha
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from typing import TypeAlias, get_args
@@ -29,6 +28,7 @@ from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
 from p2pledger.health.vocabulary import Months
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
@@ -68,6 +68,7 @@ class CompartmentHandles:
         self._organisation, self._make, self._upstream = organisation, make, upstream
         self._charts = LRUCache[bytes, dict[HandleName, bytes]](_CHARTS_MAX)
         """The cached handles, by pid. A handle never changes."""
+        self._ordinary = LRUCache[tuple[bytes, str, int], ChartIndex](_CHARTS_MAX)
         self._flights = SingleFlight()
 
     async def index(
@@ -163,7 +164,11 @@ class CompartmentHandles:
 
     async def plain_of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, like `of_type`."""
-        return await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
+        await self.prefetch(pid)
+        key = pid, resource_type, _this_month()[0]
+        if (index := self._ordinary.get(key)) is None:
+            index = self._ordinary[key] = await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
+        return index
 
     def _plain_builder(self, pid: bytes, consents: Sequence[Consent]) -> "_EntryBuilder":
         handles, denials, is_limited = self._handles(pid), _denials(consents), limits_classes(consents)
@@ -225,8 +230,7 @@ def _denials(consents: Sequence[Consent]) -> list[PolicyException]:
     return [exception for terms in permits for exception in terms.exceptions]
 
 
-@dataclass(frozen=True, slots=True)
-class _EntryBuilder:
+class _EntryBuilder(Value, frozen=True):
     """Computes index entries from the cached handles, and collects the names of the handles that are missing."""
 
     handles: dict[HandleName, bytes]

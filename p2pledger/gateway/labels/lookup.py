@@ -33,6 +33,7 @@ from p2pledger.gateway.labels.sharing import SharedLookups
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import Fault
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
 
 _log = structlog.get_logger()
@@ -166,8 +167,7 @@ class _Record:
         self.doubt = min(step, self.doubt or step)
 
 
-@dataclass(frozen=True, slots=True)
-class _Need:
+class _Need(Value, frozen=True):
     """Records that one record inherits from."""
 
     heir: _Record
@@ -276,9 +276,11 @@ class LabelLookup:
 
     async def _label_by_content(self, items: Sequence[ExtractedResource]) -> list[_Record]:
         """Label records by their own content. If the labelling program fails, they are unresolved."""
+        if not items:
+            return []
         answers: Sequence[Labels | None] = [None] * len(items)
         policy, doubt = self._policy, None
-        if items and policy.program is not None:
+        if policy.program is not None:
             asked = await self._fetcher.attempt(
                 partial(trio.to_thread.run_sync, policy.ask, items, abandon_on_cancel=True)
             )

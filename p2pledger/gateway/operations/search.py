@@ -39,6 +39,7 @@ from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.codec import Value
 from p2pledger.vault.details_wire import Action
 
 _INCLUDED_MAX = 100
@@ -81,8 +82,7 @@ class ReleasedPage:
     previous_url: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class SearchPages:
+class SearchPages(Value, frozen=True):
     """Builds the pages for one request. All methods raise RequestError."""
 
     interface: Interface
@@ -99,7 +99,8 @@ class SearchPages:
     ) -> ReleasedPage:
         """Return the first page of a search."""
         first, has_ignored = await self._start(resource_type, given, is_strict=is_strict)
-        return replace_field(await self._page(replace(first, must_be_whole=must_be_whole)), has_ignored=has_ignored)
+        page = await self._page(replace(first, must_be_whole=must_be_whole))
+        return replace_field(page, has_ignored=True) if has_ignored else page
 
     async def last_n(self, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's latest observations of each code, among those the reader may see."""

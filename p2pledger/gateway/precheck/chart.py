@@ -24,6 +24,7 @@ from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.health_wire.dry_run_api import PolicyCheck
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex
@@ -60,8 +61,7 @@ class Request:
     """Whether a restriction may name a group of the reader's that only the chain knows of."""
 
 
-@dataclass(frozen=True, slots=True)
-class NamedByConsents:
+class NamedByConsents(Value, frozen=True):
     """The handles of the records, authors and encounters that a patient's consents name, to permit or to exclude."""
 
     records: frozenset[bytes]
@@ -80,8 +80,7 @@ class NamedByConsents:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Trial:
+class Trial(Value, frozen=True):
     """An unsigned request for some records."""
 
     operation: AccessRequest
@@ -246,7 +245,7 @@ class Chart:
         yield from (self._telling(requester, index, card) for card in self.cards)
         if not self.held.enforces_restrictions and requester.purpose != "BTG":
             for denial in self.forecast.rule.against(plain.operation, requester.reader, self.setting.time_ms):
-                yield replace(plain, operation=structs.replace(plain.operation, basis=denial.id))
+                yield structs.replace(plain, operation=structs.replace(plain.operation, basis=denial.id))
 
     def _telling(self, requester: Requester, index: ChartIndex, card: ConsentCard | None) -> Trial:
         """Return the request that declares the least, and yet is refused because of the right restriction.

@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
+from msgspec import structs
+
 from p2pledger.fhir.directory_types import EQUIPMENT
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
@@ -63,7 +65,7 @@ class OverlayLists:
     async def find(self, resource_type: str, parameters: Parameters) -> UpstreamResult:
         """Return the server's results that are wanted, including hidden ones."""
         found = await search_type(self.upstream, resource_type, parameters)
-        return found if self.is_wanted is None else replace(found, items=[*filter(self.is_wanted, found.items)])
+        return found if self.is_wanted is None else structs.replace(found, items=[*filter(self.is_wanted, found.items)])
 
     async def search(
         self, query: RecordQuery, requester: Requester, resource_type: str, parameters: Parameters, part: Slice

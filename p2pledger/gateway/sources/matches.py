@@ -8,6 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from msgspec import structs
+
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate, rounds
@@ -19,6 +21,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.upstream.charts import ChartRecord
+from p2pledger.primitives.codec import Value
 
 _PATIENTS_AT_ONCE = 16
 
@@ -31,8 +34,7 @@ class Preview:
     warnings: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Share:
+class Share(Value, frozen=True):
     """A record's place in the prediction for one of its patients."""
 
     patient: str
@@ -54,8 +56,7 @@ class Match:
         return [one.patient for one in self.shares]
 
 
-@dataclass(frozen=True, slots=True)
-class Listing:
+class Listing(Value, frozen=True):
     """What the chain should allow of some records, in their order."""
 
     matches: Sequence[Match] = ()
@@ -67,8 +68,7 @@ class Listing:
 Verdicts = Mapping[Prediction, Verdict]
 
 
-@dataclass(frozen=True, slots=True)
-class Matcher:
+class Matcher(Value, frozen=True):
     """Applies consents to records that are already fetched. All methods raise RequestError."""
 
     authoriser: Authoriser
@@ -150,7 +150,7 @@ class Matcher:
             places[share.patient, share.prediction].add(share.place)
         steps = [partial(self.authoriser.decide, query, *chart, sorted(some)) for chart, some in places.items()]
         return {
-            prediction: replace(verdict, grant=replace(verdict.grant, may_name_others=True))
+            prediction: structs.replace(verdict, grant=replace(verdict.grant, may_name_others=True))
             for (_, prediction), verdict in zip(places, await rounds.in_rounds(steps), strict=True)
             if verdict.places
         }
@@ -164,12 +164,13 @@ def opened(wanted: Sequence[Match], verdicts: Verdicts) -> Opened:
             by_chart[share.prediction].append(match)
     granted = dict[tuple[Prediction, str], GrantedRecord]()
     for prediction, own in by_chart.items():
-        records = verdicts[prediction].grant.for_records([one.item for one in own], None, [one.key for one in own])
+        patient = next(share.patient for share in own[0].shares if share.prediction is prediction)
+        records = verdicts[prediction].grant.for_records([one.item for one in own], patient, [one.key for one in own])
         granted.update(((prediction, one.key), one) for one in records)
 
     def record(match: Match) -> GrantedRecord:
         first, *others = (granted[share.prediction, match.key] for share in match.shares)
-        return replace(first, patient=match.shares[0].patient, other_grants=tuple(one.grant for one in others))
+        return replace(first, other_grants=tuple(one.grant for one in others)) if others else first
 
     return Opened([*map(record, allowed)], [one.grant for one in verdicts.values()])
 

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from msgspec import structs
+
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.directory_types import DIRECTORY
 from p2pledger.fhir.spans import ExtractedResource
@@ -153,7 +155,7 @@ class OverlayExport:
     async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
         # A warning about a withheld Group would tell whether the cohort has members who are hidden.
         kept = [one for one in found.items if one.resource_type != "Group" or len(self._upstream.owners(one)) <= 1]
-        found = replace(found, items=kept)
+        found = structs.replace(found, items=kept)
         page = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
         page = replace(page, records=tuple(one for one in page.records if one.key not in task.shared))
         task.shared.update(one.key for one in page.records if one.other_grants)

@@ -5,9 +5,11 @@ No access is decided here.
 
 from collections import defaultdict
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from p2pledger.fhir.clinical.alerts import is_directive
 from p2pledger.fhir.spans import ExtractedResource
@@ -20,6 +22,7 @@ from p2pledger.gateway.search.references import Name, comma_lists, name_of, shor
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.ownership import anchors, needs_no_patient, patients_of, reached
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
+from p2pledger.primitives.codec import Value
 
 R = TypeVar("R", bound=Result)
 _DEPTH_MAX = 3
@@ -30,8 +33,7 @@ _CANNOT_SORT = Fault(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class ChartRecord:
+class ChartRecord(Value, frozen=True):
     """A record in one patient's chart."""
 
     item: ExtractedResource
@@ -124,6 +126,9 @@ async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Place
     """
     known, found = await _fetch_anchors(upstream, items), Placement()
     for item in items:
+        if len(owners := upstream.owners(item)) == 1 and UNKNOWN not in owners and not anchors(upstream, item):
+            found.in_charts.append(ChartRecord(item, next(iter(owners))))  # Nearly every record names its patient.
+            continue
         others, patients = reached(upstream, item, known), patients_of(upstream, item)
         if others:
             patients = patients.union(*(patients_of(upstream, one) for one in others))
@@ -141,7 +146,7 @@ async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Place
 async def _fetch_anchors(upstream: Upstream, items: Sequence[ExtractedResource]) -> dict[Name, ExtractedResource]:
     wanted = {name for item in items for name in anchors(upstream, item) if name}
     known = {_name(item): item for item in items} if wanted else {}
-    for _ in range(_DEPTH_MAX):
+    for _ in range(_DEPTH_MAX if wanted else 0):
         new = await fetch_by_id(upstream, wanted - known.keys())
         known |= new
         wanted = {name for item in new.values() for name in anchors(upstream, item) if name}

@@ -20,6 +20,7 @@ import httpx2
 import structlog
 import trio
 from cachetools import LRUCache
+from msgspec import structs
 
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
@@ -41,6 +42,7 @@ from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.http.client import get_with_headers
 from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
 
 SEARCH_REFUSED = Fault(
@@ -81,8 +83,7 @@ _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class UpstreamResult:
+class UpstreamResult(Value, frozen=True):
     """The records that a search found."""
 
     items: list[ExtractedResource]
@@ -90,8 +91,7 @@ class UpstreamResult:
     """The reasons why records may be missing. These are our texts, never the server's."""
 
 
-@dataclass(frozen=True, slots=True)
-class ResultPage:
+class ResultPage(Value, frozen=True):
     """One page of a search. It may repeat records of earlier pages."""
 
     search: UpstreamSearch
@@ -117,8 +117,7 @@ class ResultPage:
         return bool(failures_among(self.warnings))
 
 
-@dataclass(frozen=True, slots=True)
-class _Page:
+class _Page(Value, frozen=True):
     items: list[ExtractedResource]
     end: BundleEnd | None
     """None if the response is not a Bundle."""
@@ -239,7 +238,8 @@ class Upstream:
 
     def including(self, categories: Iterable[str]) -> "Upstream":
         """Return a client that also searches these categories of observations, if the server insists on one."""
-        return replace(self, _seen_categories=self._seen_categories.union(categories))
+        seen = self._seen_categories.union(categories)
+        return self if seen == self._seen_categories else replace(self, _seen_categories=seen)
 
     def noting(self, withheld_types: set[str]) -> "Upstream":
         """Return a client that adds a type to this set when a search for it meets a standing notice."""
@@ -271,7 +271,7 @@ class Upstream:
             found = await self.read_each(kind, given["_id"].split(","))
         else:
             found = await self._all_pages(path, [pair for pair in parameters if pair not in lacking])
-        return replace(found, items=own.results(found.items, lambda one: one.resource))
+        return structs.replace(found, items=own.results(found.items, lambda one: one.resource))
 
     async def read_each(self, resource_type: str, ids: Sequence[str]) -> UpstreamResult:
         """Return those of these records that exist, from a server that cannot search by id."""
@@ -290,9 +290,12 @@ class Upstream:
 
     async def _all_pages(self, path: Sequence[str], parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
         first, pages = await self.first_page(path, parameters), _CollectedPages(self.records_max)
+        if first.next_url is None and not first.search.categories:  # Most searches have one page.
+            pages.add(0, first)
+            return pages.result()
         own, *further = first.search.split()
         try:
-            await self._collect(replace(first, search=own), pages, 0)
+            await self._collect(structs.replace(first, search=own), pages, 0)
         except RequestError as failure:
             is_refused = isinstance(failure.__cause__, RequestError) and failure.__cause__.fault is SEARCH_REFUSED
             if not is_refused or "_sort" not in dict(parameters):
@@ -315,7 +318,7 @@ class Upstream:
         except RequestError:
             raise failure from None
         found = await self._all_pages(path, [pair for pair in parameters if pair[0] != "_sort"])
-        return replace(found, items=order.results(found.items, lambda one: one.resource))
+        return structs.replace(found, items=order.results(found.items, lambda one: one.resource))
 
     async def _collect(self, page: ResultPage | None, pages: _CollectedPages, place: int) -> None:
         while page is not None:
@@ -373,7 +376,7 @@ class Upstream:
             except RequestError as failure:
                 if failure.fault is not SEARCH_REFUSED or not search.can_be_sorted:
                     raise
-            return replace(await self._start(search.sorted()), is_restart=True)
+            return structs.replace(await self._start(search.sorted()), is_restart=True)
         except RequestError as failure:  # An expired search is a failure, not an empty result or a bad request.
             if failure.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                 raise RequestError(NO_UPSTREAM, "the upstream server refuses a later page of a search") from failure
@@ -577,5 +580,5 @@ def _in_one_order(found: UpstreamResult, kind: str, parameters: Sequence[tuple[s
     try:
         order = LocalSearch.of(kind, [(name, value) for name, value in parameters if name == "_sort"])
     except RequestError:
-        return replace(found, warnings=(*found.warnings, "The records of each category are sorted separately."))
-    return replace(found, items=order.results(found.items, lambda one: one.resource))
+        return structs.replace(found, warnings=(*found.warnings, "The records of each category are sorted separately."))
+    return structs.replace(found, items=order.results(found.items, lambda one: one.resource))

@@ -2,17 +2,18 @@
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec.structs import replace
 
 from p2pledger.gateway.upstream.notices import BY_CATEGORY, incomplete_warning
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
+from p2pledger.primitives.codec import Value
 
 BY_LAST_UPDATED = ("_sort", "_lastUpdated")
 """With this order, a server that limits offsets pages by a cursor instead."""
 
 
-@dataclass(frozen=True, slots=True)
-class UpstreamSearch:
+class UpstreamSearch(Value, frozen=True):
     """One search as the server gets it, and those that must follow it to cover the other categories."""
 
     path: Sequence[str]

@@ -5,7 +5,6 @@ This asks `rule` about whole scopes instead of single requests. The result depen
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Literal
 
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from p2pledger.health.consent.denials import Denial, is_whole
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.rule import ConsentRule, verdict_of
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import Bytes32, Millis
 
 _OTHER = b"\xff" * 16
@@ -23,8 +23,7 @@ _OTHER = b"\xff" * 16
 _BLANK = bytes(32)
 
 
-@dataclass(frozen=True, slots=True)
-class Reach:
+class Reach(Value, frozen=True):
     """What a reader can see for one purpose, of either the normal or the sensitive records."""
 
     extent: Literal["all", "some", "none"]
@@ -36,8 +35,7 @@ class Reach:
     """The permissions and restrictions whose conditions must agree."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Offer:
+class _Offer(Value, frozen=True):
     """Records that one permission or the default policy would open, described as a request for all of them."""
 
     permission: bytes | None
@@ -47,8 +45,7 @@ class _Offer:
     """The name under which the reader would ask."""
 
 
-@dataclass(frozen=True, slots=True)
-class ReachQuery:
+class ReachQuery(Value, frozen=True):
     """The question of what one reader can see for one purpose, with every consent card that `rule` knows."""
 
     rule: ConsentRule

@@ -53,6 +53,10 @@ class Connection(ABC):
     def begin(self, turn: str | None) -> None:
         """Begin a transaction that may write, once no other with the same `turn` is under way."""
 
+    def begin_small(self) -> None:
+        """Begin a transaction without a turn that changes little, as a queue's does with every answer of a gateway."""
+        self.begin(None)
+
     @abstractmethod
     def begin_snapshot(self) -> None:
         """Begin a transaction that only reads, and sees no later commit."""

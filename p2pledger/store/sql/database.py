@@ -55,7 +55,7 @@ class Database:
     def transaction(self, turn: str | None) -> Iterator[Connection]:
         """Run a transaction that is committed unless the block raises. Those with the same `turn` never overlap."""
         with self._in_turn(turn), self.connect() as connection:
-            connection.begin(turn)
+            connection.begin_small() if turn is None else connection.begin(turn)
             with _ending(connection):
                 yield connection
 

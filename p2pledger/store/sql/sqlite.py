@@ -124,6 +124,7 @@ class SqliteConnection(Connection):
     """A connection to a file."""
 
     raw: sqlite3.Connection
+    _has_large_cache = False
 
     def __init__(self, path: Path) -> None:
         self.sql, self._path, self._stamp = _statements(), path, _stamp(path)
@@ -190,8 +191,12 @@ class SqliteConnection(Connection):
         return own_clock()
 
     def begin(self, turn: str | None) -> None:
-        self.has_changed = False
+        self._has_large_cache = True
         self._command(f"PRAGMA cache_size = -{_DIRTY_KIB_MAX}")
+        self.begin_small()
+
+    def begin_small(self) -> None:
+        self.has_changed = False
         self._command("BEGIN IMMEDIATE")
 
     def begin_snapshot(self) -> None:
@@ -222,10 +227,16 @@ class SqliteConnection(Connection):
 
     def _end(self, command: str) -> None:
         self._command(command)
-        self._command(f"PRAGMA cache_size = -{_CACHE_KIB}")
+        if self._has_large_cache:
+            self._has_large_cache = False
+            self._command(f"PRAGMA cache_size = -{_CACHE_KIB}")
 
     def _command(self, text: str) -> None:
-        self.run(Statement(text, is_change=False))
+        self._require_sound()
+        try:
+            self.raw.execute(text).fetchall()
+        except sqlite3.Error as error:
+            raise self._failure(error) from error
 
     def _require_sound(self) -> None:
         if self.has_failed:

@@ -27,14 +27,14 @@ from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health_wire.lease_api import WATCHED_MAX
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.chart_index import ChartIndex
 
 _Key = tuple[bytes, str, str]
 
 
-@dataclass(frozen=True, slots=True)
-class Visit:
+class Visit(Value, frozen=True):
     """A reader and the patient whose chart they are reading. Together with the purpose, these identify a lease."""
 
     requester: Requester
@@ -128,7 +128,10 @@ class Leases:
                     return None
             elif not left or self._open.get(visit.key) is before:
                 break
-        opened = await self._open_new(visit, chart, index.at(left)) if left else AccessOutcome(frozenset())
+        if not left:
+            every, access_ids = frozenset(range(len(index.entries))), tuple(one.request.access_id for one in used)
+            return AccessOutcome(every, access_ids=access_ids, leases=(*used,))
+        opened = await self._open_new(visit, chart, index.at(left))
         if opened is None:
             return None
         used += opened.leases
