@@ -280,8 +280,8 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 	cd build/peers/clients && npm ci --omit=optional --legacy-peer-deps --no-audit --no-fund --loglevel=error
 	@touch $@
 
-gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's latency and throughput, and a replay of a hospital's day; for a quiet machine
-	$(PY) -m bench.gateway --patients 6 --rounds 1
+gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's cost beside HAPI JPA and release 0.3.0, and a replay of a hospital's day; needs Java, PostgreSQL and a quiet machine
+	$(PY) -m bench.gateway
 	$(PY) -m bench.gateway.replay --reads 300
 
 soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 1.5 million transactions; stops after HOURS=1

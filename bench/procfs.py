@@ -46,6 +46,21 @@ def exact_cpu_s(pids: Iterable[int]) -> float:
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # The clock id of clock_getcpuclockid(3).
 
 
+def family_of(pid: int) -> list[int]:
+    """Return a running process and the children of its main thread."""
+    return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
+
+
+def family_cpu_s(pid: int) -> float:
+    """Return the CPU time of a running process with its children, including those that have exited."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    total = (int(fields[13]) + int(fields[14])) / _TICKS
+    for one in family_of(pid):
+        with suppress(OSError):  # A child may exit at any time.
+            total += exact_cpu_s([one])
+    return total
+
+
 def map_bytes(pid: int) -> int | None:
     """Return the resident size of LMDB's memory maps, or None if we may not read it.
 

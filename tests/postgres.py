@@ -67,6 +67,11 @@ class PostgresServer:
             wait_until(lambda: self.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"), "the standby")
             yield standby
 
+    @property
+    def pid(self) -> int:
+        """The server's main process."""
+        return self._process.pid
+
     def start(self) -> None:
         """Start the server, also after `stop`, and wait until it answers."""
         import psycopg

@@ -1,120 +1,100 @@
-"""Measure the latency that the FHIR gateway adds to a search, the cost of opening charts, and the throughput.
+"""Measure what the FHIR gateway costs: in both modes, on both databases, and with one and several workers.
 
-The upstream server is HAPI's JPA server, which is downloaded and built on first use. The same server is measured alone
-and behind the gateway. Everything runs on this machine, so only ratios within a run carry over to other machines.
+The upstream server is HAPI's JPA server, which is downloaded and built on first use. It is also measured alone, and
+behind the gateway of release 0.3.0. Everything runs on this machine, so only ratios within a run carry over to others.
 """
 
 import argparse
 import sys
 import tempfile
-from collections.abc import Sequence
+import time
+from collections.abc import Mapping
 from contextlib import nullcontext
 from pathlib import Path
 
 import trio
 
-from bench.gateway.charts import copies
+from bench.gateway import tables
+from bench.gateway.charts import copies, dated
 from bench.gateway.hospital import hapi, small_server, store_charts
-from bench.gateway.measurement import MODES, Measurement, Pairs, Point, measured_hospital
-from bench.gateway.programs import stop_in_order
+from bench.gateway.measurement import Measurement
+from bench.gateway.openings import open_chart
+from bench.gateway.programs import Program, stop_in_order
+from bench.gateway.setups import MODES, PROTOCOL, STORES, running_site, setups_of
 from bench.progress import ProgressDisplay
-from bench.stats import median, quantile
+from p2pledger.demo.r4_server import BASE
+from p2pledger.gateway.labels.lookup import SETTLED_S
 from p2pledger.primitives.errors import Unavailable
-
-DOCTORS = 8
-ALONE = "the FHIR server alone"
-
-
-def table_of(pairs: Pairs) -> str:
-    """Format the latency quantiles."""
-    lines = ["milliseconds                        p50    p95"]
-    rows = {
-        ALONE: pairs.direct,
-        "the ledger alone, until final": pairs.final,
-        "through the gateway": pairs.through,
-        "added by the gateway": pairs.added,
-        "the first search in a chart": pairs.first,
-    }
-    found = {name: [quantile(sorted(values), share) for share in (0.5, 0.95)] for name, values in rows.items()}
-    lines += [f"{name:32}{p50:7.1f}{p95:7.1f}" for name, (p50, p95) in found.items()]
-    return "\n".join(lines)
-
-
-def table_of_loads(title: str, rounds: Sequence[Sequence[Point]]) -> str:
-    """Format the medians of the load figures over all rounds."""
-    lines = [
-        f"{title:24}{'reads/s':>9}{'p50 ms':>8}{'p99 ms':>8}{'MB':>6}{'gateway ms':>12}{'nodes ms':>10}{'failed':>8}"
-    ]
-    for points in zip(*rounds, strict=True):
-        name = points[0].name
-        values = [
-            median([getattr(one, field) for one in points])
-            for field in ("reads_per_s", "p50_ms", "p99_ms", "gateway_mb", "gateway_ms", "nodes_ms", "failed")
-        ]
-        widths = ("9.1f", "8.0f", "8.0f", "6.0f", "12.1f", "10.1f", "8.0f")
-        lines.append(f"{name:24}" + "".join(f"{value:{width}}" for value, width in zip(values, widths, strict=True)))
-    return "\n".join(lines)
-
-
-async def loads(measurement: Measurement, clients: int, seconds: float) -> list[Point]:
-    """Run one round: each configuration in turn."""
-    cases = {ALONE: [measurement.direct]}
-    for mode in dict.fromkeys(MODES):
-        both = [measurement.base(number) for number, one in enumerate(MODES) if one == mode]
-        cases |= {f"{mode}, one gateway": both[:1], f"{mode}, two gateways": both}
-    return [await measurement.load(name, bases, clients, seconds) for name, bases in cases.items()]
 
 
 async def run(given: argparse.Namespace) -> None:
-    show = ProgressDisplay()
+    show, setups = ProgressDisplay(), setups_of(given.modes, given.stores, given.workers)
     given.out = given.out and str(Path(given.out).resolve())
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
         Path(name).mkdir(exist_ok=True)
         folder, charts = Path(name), dict(copies(given.patients))
         show.step("starting the FHIR server" if given.small else "starting HAPI's JPA server, which takes a minute")
-        upstream = await (small_server(folder, charts.values()) if given.small else hapi(folder))
+        upstream = await (small_server(folder, map(dated, charts.values())) if given.small else hapi(folder))
         try:
             await upstream.start()
-            if not given.small:
-                for number, chart in enumerate(charts.values(), start=1):
-                    show.step(f"storing chart {number} of {len(charts)} in the FHIR server")
-                    await store_charts(upstream, [chart])
-            async with measured_hospital(folder, upstream, charts, show, DOCTORS) as measurement:
-                await measure(measurement, given, show)
+            settled_s = 0 if given.small else await _prepare_hapi(upstream, charts, given.warm_up, show)
+            async with running_site(folder, upstream, charts, setups, show) as site:
+                if (wait_s := settled_s - time.monotonic()) > 0:
+                    show.step(f"waiting {wait_s:.0f} s, because records that have just been stored share no lookups")
+                    await trio.sleep(wait_s)
+                server = "the demo's FHIR server" if given.small else "HAPI JPA"
+                print(f"{2 * (len(charts) - 1)} openings, {server}, protocol version {PROTOCOL}\n", flush=True)
+                await _measure(Measurement(site, show), given, show)
         finally:
             upstream.kill()
 
 
-async def measure(measurement: Measurement, given: argparse.Namespace, show: ProgressDisplay) -> None:
-    for number in range(3):
-        show.step(f"warming up the FHIR server, round {number + 1} of 3")
-        await measurement.openings(ALONE, measurement.direct)
+async def _prepare_hapi(server: Program, charts: Mapping[str, bytes], openings: int, show: ProgressDisplay) -> float:
+    """Store the charts, and let Java compile the searches. Return when the records no longer count as new."""
+    for number, chart in enumerate(charts.values(), start=1):
+        show.step(f"storing chart {number} of {len(charts)} in the FHIR server")
+        await store_charts(server, [chart])
+    settled_s, patients = time.monotonic() + SETTLED_S + 1, [*charts]
+    with show.bar(f"warming up the FHIR server with {openings} openings", openings) as advance:
+        for number in range(openings):
+            await open_chart(server.url + BASE, "", patients[number % len(patients)])
+            advance(number + 1)
+    return settled_s
+
+
+async def _measure(measurement: Measurement, given: argparse.Namespace, show: ProgressDisplay) -> None:
+    ways = measurement.ways
+    await measurement.warm_up()
+    await measurement.open_charts()
+    print(tables.openings_table(ways), tables.ratios_table(ways), sep="\n", flush=True)
     show.step("timing single searches")
-    print(table_of(await measurement.pairs(given.pairs)), flush=True)
-    show.step("opening charts")
-    bases = {ALONE: measurement.direct} | {mode: measurement.base(number) for number, mode in enumerate(MODES)}
-    print(table_of_loads("chart openings", [[await measurement.openings(*one) for one in bases.items()]]), flush=True)
-    rounds = []
+    await measurement.time_searches(given.pairs)
+    print(tables.searches_table(ways), flush=True)
     for number in range(given.rounds):
-        show.step(f"load, round {number + 1} of {given.rounds}")
-        rounds.append(await loads(measurement, given.clients, given.seconds))
-    if rounds:
-        print(table_of_loads("small searches", rounds))
+        for way in ways:
+            show.step(f"load, round {number + 1} of {given.rounds}: {way}")
+            await measurement.load(way, given.clients, given.seconds)
+    if given.rounds:
+        print(tables.loads_table(ways, given.clients))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.gateway", description=__doc__)
-    parser.add_argument("--patients", type=int, default=12)
-    parser.add_argument("--pairs", type=int, default=200, help="number of single searches to time")
+    parser.add_argument("--patients", type=int, default=13, help="number of charts; the first only serves to warm up")
+    parser.add_argument("--modes", nargs="+", choices=MODES, default=MODES)
+    parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES, help="the gateways' databases")
+    parser.add_argument("--workers", nargs="+", type=int, default=(1, 2), help="the numbers of worker processes")
+    parser.add_argument("--pairs", type=int, default=120, help="number of single searches to time at each gateway")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of load; the table shows medians")
-    parser.add_argument("--seconds", type=float, default=8.0, help="duration of each load")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each load")
     parser.add_argument("--clients", type=int, default=8, help="number of concurrent clients")
+    parser.add_argument("--warm-up", type=int, default=200, help="number of openings with which HAPI is warmed up")
     parser.add_argument("--out", help="a new folder in which to keep the logs of all programs")
     parser.add_argument("--small", action="store_true", help="use the demo's FHIR server, which needs no Java")
     stop_in_order()
     given = parser.parse_args()
-    if given.patients < 2 or min(given.pairs, given.clients, given.seconds) <= 0:
-        parser.error("--patients must be at least 2, and --pairs, --clients and --seconds above 0")
+    if given.patients < 2 or min(given.pairs, given.clients, given.seconds, *given.workers) <= 0:
+        parser.error("--patients must be at least 2, and --pairs, --clients, --seconds and --workers above 0")
     try:
         trio.run(run, given)
     except Unavailable as error:

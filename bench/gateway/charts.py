@@ -25,6 +25,14 @@ def copies(count: int) -> Iterator[tuple[str, bytes]]:
         yield str(_patient_id(text)), text.encode()
 
 
+def dated(bundle: bytes) -> bytes:
+    """Say in each record that it was stored long ago. Real servers date their records, but the demo's does not."""
+    parsed = json.loads(bundle)
+    for entry in parsed["entry"]:
+        entry["resource"].setdefault("meta", {})["lastUpdated"] = "2020-01-01T00:00:00Z"
+    return json.dumps(parsed).encode()
+
+
 def _patient_id(bundle: str) -> str | None:
     resources = (entry["resource"] for entry in json.loads(bundle)["entry"])
     return next((one["id"] for one in resources if one["resourceType"] == "Patient"), None)

@@ -1,9 +1,10 @@
 """Measure what a read through the gateway costs, beside a release and in turn with it.
 
 Each release runs its own four validators, vault service and gateway, in front of the same demo FHIR server. Two
-physicians open each chart, and the chain rests in between, as in a region with a few openings a second. Both releases
-must show the same records. With `--excluded-visit`, both sides run this tree, and the second side's patients have each
-excluded one visit. This needs Linux and the Git history, but no Java.
+physicians open each chart, and the chain rests in between, as in a region with a few openings a second. This tree must
+show every record that the release shows, unless it labels that as sensitive. With `--excluded-visit`, both sides run
+this tree, and the second side's patients have each excluded one visit. This needs Linux and the Git history, but no
+Java.
 """
 
 import argparse
@@ -23,7 +24,7 @@ from statistics import fmean, median
 import trio
 
 from bench.baselines.released import CHECKOUT, unpack
-from bench.gateway.charts import copies
+from bench.gateway.charts import copies, dated
 from bench.gateway.clients import client
 from bench.gateway.exclusions import first_visit
 from bench.gateway.hospital import small_server
@@ -159,10 +160,10 @@ def _sensitive(bundle: bytes) -> set[str]:
     return {f"{item.resource_type}/{item.resource['id']}" for item, labels in labelled if labels != ("N",)}
 
 
-def _require_alike(before: Sequence[str], after: Sequence[str], excluded: str | None) -> None:
-    """Raise Unavailable unless both sides show the same records, or the second shows fewer and not the visit."""
-    if excluded is None and before != after:
-        raise Unavailable(f"the releases show different records: {sorted({*before} ^ {*after})[:5]}")
+def _require_alike(before: Sequence[str], after: Sequence[str], sensitive: set[str], excluded: str | None) -> None:
+    """Raise Unavailable if the second side lacks a normal record, or else if it shows the excluded visit."""
+    if excluded is None and (missing := {*before} - {*after} - sensitive):
+        raise Unavailable(f"this tree lacks records that the release shows: {sorted(missing)[:5]}")
     if excluded is not None and not (after and {*after} <= {*before} - {f"Encounter/{excluded}"}):
         raise Unavailable(f"the exclusion of Encounter/{excluded} did not hide that visit, or hid the whole chart")
 
@@ -196,7 +197,7 @@ def table_of(headings: Sequence[str], old: Contender, new: Contender) -> str:
 async def run(given: argparse.Namespace, folder: Path) -> None:
     show, charts = ProgressDisplay(), dict(copies(given.charts + 1))
     (warm, *patients), records = charts, 0
-    upstream = await small_server(folder, charts.values())
+    upstream = await small_server(folder, map(dated, charts.values()))
     files = {name: str(folder / "charts" / f"{number}.json") for number, name in enumerate(charts)}
     order = {"mode": given.mode, "port": upstream.port, "charts": files}
     visits = {name: first_visit(chart) for name, chart in charts.items() if given.excluded_visit}
@@ -218,7 +219,7 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 sensitive = _sensitive(charts[patient])
                 for doctor in range(2):
                     shown = [await one.open(doctor, patient, sensitive, _REST_S[given.mode]) for one in (old, new)]
-                    _require_alike(shown[0], shown[1], visits.get(patient))
+                    _require_alike(shown[0], shown[1], sensitive, visits.get(patient))
                     records += len(shown[0])
             show.step("timing single searches")
             for number in range(-(-given.pairs // _IN_A_ROW)):

@@ -1,239 +1,192 @@
-"""Measure the gateway's cost, by alternating with direct requests to the same FHIR server within one run."""
+"""Measure several gateways, and the FHIR server alone, in turn. A change in the machine's speed then affects all alike.
+
+CPU times leave out what each program uses at rest.
+"""
 
 import math
-import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from functools import partial
-from itertools import islice
-from pathlib import Path
+from itertools import count, islice
 
 import trio
 
-from bench.gateway.clients import Answer, Ask, client, closed_loop
-from bench.gateway.hospital import Hospital, made, standing
-from bench.gateway.openings import SMALL_SEARCH, open_chart
+from bench.gateway.clients import Ask, client, closed_loop
+from bench.gateway.openings import SMALL_SEARCH, open_chart, records_in, search
 from bench.gateway.programs import Program
-from bench.procfs import usage
+from bench.gateway.setups import DOCTORS, Setup, Site
+from bench.procfs import family_cpu_s, family_of, usage
 from bench.progress import ProgressDisplay
-from bench.stats import quantile
-from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.participants import DAY_MS, MEMBERS
+from bench.stats import median, quantile
 from p2pledger.demo.r4_server import BASE
-from p2pledger.gateway.folder import STAFF
-from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.health.records.commitments import RecordRef
-from p2pledger.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.records.reader import ask_for
-from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.wallet.keyring import PersonKeys
+from p2pledger.primitives.errors import Unavailable
 
-OVERLAY, VAULT = "overlay", "vault"
-MODES = (OVERLAY, OVERLAY, VAULT, VAULT)
-_PATIENCE = "limits.decision_s = 20\nlimits.request_s = 50\nlimits.upstream_s = 50\n"
-"""A busy machine must not count as an outage, during which reads would bypass the chain."""
+ALONE = "the FHIR server alone"
+_REST_SAMPLES, _IN_A_ROW = 9, 10
+_DELIVERY_S = 1.2
+"""A gateway delivers its access details once a second."""
 
 
-@dataclass(frozen=True, slots=True)
-class Pairs:
-    """The latencies in milliseconds of single requests, which are sent one at a time and alternate in kind."""
+class Meter:
+    """The CPU time of some processes and their children."""
 
-    direct: list[float] = field(default_factory=list)
-    """A search sent directly to the FHIR server."""
-    final: list[float] = field(default_factory=list)
-    """An access request alone, until the hospital's node has committed it."""
-    through: list[float] = field(default_factory=list)
-    """The same search through the gateway."""
-    first: list[float] = field(default_factory=list)
-    """The first search through the gateway in a chart that nobody has opened."""
+    def __init__(self, pids: Iterable[int]) -> None:
+        self.pids, self.rest_ms_per_s = [*pids], 0.0
 
-    @property
-    def added(self) -> list[float]:
-        return [through - direct for through, direct in zip(self.through, self.direct, strict=True)]
+    def ms(self) -> float:
+        """Read a clock that stands still while the processes are at rest."""
+        return 1000 * sum(map(family_cpu_s, self.pids)) - self.rest_ms_per_s * time.monotonic()
 
 
 @dataclass(frozen=True, slots=True)
-class Point:
-    """The result of a load from several concurrent clients."""
+class Load:
+    """The result of small searches from several concurrent clients."""
 
-    name: str
     reads_per_s: float
     p50_ms: float
     p99_ms: float
-    gateway_mb: float
-    """The largest resident memory among the gateways that were used."""
     gateway_ms: float
-    """The total CPU time per read of all gateways and the vault service."""
-    nodes_ms: float
-    """The total CPU time per read of all nodes."""
+    """CPU time per read, of all workers."""
+    others_ms: float
+    """CPU time per read of the vault service and the nodes."""
+    database_ms: float
+    gateway_mb: float
+    """The resident memory of all workers. Pages that they share count once for each."""
     failed: int
-    """The number of responses with a status other than 200."""
 
 
-@dataclass
+@dataclass(eq=False)
+class Way:
+    """One way to the records, and what has been measured of it."""
+
+    setup: Setup | None
+    """None for the FHIR server alone."""
+    base: str
+    meter: Meter
+    opening_ms: list[float] = field(default_factory=list)
+    """How long each opening took."""
+    upstream_ms: list[float] = field(default_factory=list)
+    """The FHIR server's CPU time for each opening."""
+    gateway_ms: float = 0
+    """The gateway's CPU time for all openings, and for delivering their access details."""
+    database_ms: float = 0
+    records: int = 0
+    """How many records all openings have shown."""
+    search_ms: list[float] = field(default_factory=list)
+    added_ms: list[float] = field(default_factory=list)
+    """How much longer each small search took than at the FHIR server alone."""
+    loads: list[Load] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return ALONE if self.setup is None else str(self.setup)
+
+
 class Measurement:
-    """A running hospital in which every user has already made one request."""
+    """Measures one site. The first chart only serves to warm up."""
 
-    hospital: Hospital
-    ledger: LedgerClient
-    """A client that signs as `physician`."""
-    physician: PersonKeys
-    cards: dict[str, ConsentCard]
-    doctors: Sequence[str]
+    def __init__(self, site: Site, show: ProgressDisplay) -> None:
+        hospital = site.hospital
+        self._show, self._tokens = show, [hospital.token(who) for who in DOCTORS]
+        self._first, *self._patients = hospital.people
+        self._alone = Way(None, hospital.upstream.url + BASE, Meter(()))
+        gateways = (Way(setup, f"{one.url}/r4", Meter([_pid(one)])) for setup, one in site.gateways.items())
+        self.ways = [self._alone, *gateways]
+        self._upstream, self._database = Meter([_pid(hospital.upstream)]), Meter(site.database)
+        self._others = Meter([_pid(hospital.vault), *hospital.cluster.pids().values()])
 
-    @property
-    def patients(self) -> list[str]:
-        return list(self.cards)
+    async def warm_up(self) -> None:
+        """Sign everybody in at every gateway, and then measure the cost of doing nothing."""
+        for way in self.ways[1:]:
+            self._show.step(f"warming up: {way}")
+            for token in self._tokens[:2]:
+                await open_chart(way.base, token, self._first)
+            async with client(way.base) as one:
+                for token in self._tokens[2:]:
+                    await search(one, SMALL_SEARCH + self._first, token)
+        meters = [self._upstream, self._database, self._others, *(way.meter for way in self.ways)]
+        rates = list[list[float]]()
+        for _ in range(_REST_SAMPLES):
+            began_s = time.monotonic()
+            async with _spent(*meters) as spent:
+                pass
+            rates.append([one / (time.monotonic() - began_s) for one in spent])
+        for meter, own in zip(meters, zip(*rates, strict=True), strict=True):
+            meter.rest_ms_per_s = median(own)  # A job that runs once a minute must not count as if it ran always.
 
-    def base(self, gateway: int) -> str:
-        return f"{self.hospital.gateways[gateway].url}/r4"
+    async def open_charts(self) -> None:
+        """Have two physicians open each chart for the first time. Raise Unavailable if gateways of a mode disagree."""
+        turns = count()
+        for number, patient in enumerate(self._patients, start=1):
+            self._show.step(f"opening chart {number} of {len(self._patients)}")
+            for token in self._tokens[:2]:
+                shown = dict[str, list[str]]()
+                for way in _rotated(self.ways, next(turns)):
+                    records, setup = await self._open(way, token, patient), way.setup
+                    if setup and not setup.is_release and shown.setdefault(setup.mode, records) != records:
+                        raise Unavailable(f"{way} shows other records than another gateway in that mode")
 
-    @property
-    def direct(self) -> str:
-        return self.hospital.upstream.url + BASE
+    async def _open(self, way: Way, token: str, patient: str) -> list[str]:
+        async with _spent(way.meter, self._database) as spent:
+            upstream_ms, began_s = self._upstream.ms(), trio.current_time()
+            answers = await open_chart(way.base, token, patient)
+            way.opening_ms.append(1000 * (trio.current_time() - began_s))
+            way.upstream_ms.append(self._upstream.ms() - upstream_ms)
+        way.gateway_ms += spent[0]
+        way.database_ms += spent[1] if way.setup is not None and way.setup.store != "SQLite" else 0
+        records = records_in(answers)
+        way.records += len(records)
+        return records
 
-    async def pairs(self, count: int) -> Pairs:
-        """Measure single requests, taking the patients in turn."""
-        found, token = Pairs(), self.hospital.token(self.doctors[0])
-        async with client(self.direct) as direct, client(self.base(0)) as through:
-            for patient in self.patients[1:]:  # The first chart was already opened at sign-in.
-                found.first.append(_ms(await through.ask(Ask(SMALL_SEARCH + patient, token))))
-            for number in range(count):
-                patient = self.patients[number % len(self.cards)]
-                wanted = Ask(SMALL_SEARCH + patient, token)
-                for kind in range(3):
-                    match (kind + number) % 3:
-                        case 0:
-                            found.direct.append(_ms(await direct.ask(wanted)))
-                        case 1:
-                            found.final.append(await self._final_ms(patient))
-                        case _:
-                            found.through.append(_ms(await through.ask(wanted)))
-        return found
+    async def time_searches(self, pairs: int) -> None:
+        """Time a small search in an open chart, alternating with the same search at the FHIR server."""
+        token = self._tokens[0]
+        for turn in range(math.ceil(pairs / _IN_A_ROW)):
+            path = SMALL_SEARCH + self._patients[turn % len(self._patients)]
+            for way in _rotated(self.ways[1:], turn):
+                async with client(self._alone.base) as direct, client(way.base) as through:
+                    for number in range(_IN_A_ROW + 1):
+                        alone_s, own_s = [(await search(one, path, token)).seconds for one in (direct, through)]
+                        if number:  # The first pair also connects, and may have to renew the access.
+                            self._alone.search_ms.append(1000 * alone_s)
+                            way.search_ms.append(1000 * own_s)
+                            way.added_ms.append(1000 * (own_s - alone_s))
 
-    async def _final_ms(self, patient: str) -> float:
-        card = self.cards[patient]
-        names = [secrets.token_bytes(16) for _ in range(2)]
-        entry = IndexEntry(
-            RecordRef(names[0], 0), "allergy", names[1], (names[1],), (), (card.custodian,), None, 202601
-        )
-        index = ChartIndex(card.pid, card.custodian, (entry,))
-        chain, end_ms = self.hospital.cluster.founding.chain, time.time_ns() // 1_000_000 + 60_000
-        operation, _ = ask_for(self.physician, chain, index, "TREAT", end_ms, card=card)
-        signed = await self.ledger.sign(operation)
-        began = trio.current_time()
-        (outcome,) = await self.ledger.send_all([signed])
-        took_ms = 1000 * (trio.current_time() - began)
-        assert getattr(outcome, "code", None) == 0, outcome
-        return took_ms
-
-    async def load(self, name: str, bases: Sequence[str], clients: int, seconds: float) -> Point:
-        """Measure a closed loop with this many clients, which are spread over the doctors."""
-        tokens = [self.hospital.token(who) for who in self.doctors]
+    async def load(self, way: Way, clients: int, seconds: float) -> None:
+        """Measure a closed loop of small searches in a few open charts, by clients that are spread over the doctors."""
+        patients = self._patients[:3]
 
         def draw(number: int) -> Iterator[Ask]:
-            turn = number
-            while True:
-                turn += 1
-                yield Ask(SMALL_SEARCH + self.patients[turn % len(self.cards)], tokens[number % len(tokens)])
+            token = self._tokens[number % len(self._tokens)]
+            return (Ask(SMALL_SEARCH + patients[turn % len(patients)], token) for turn in count(number))
 
-        def each_chart(number: int) -> Iterator[Ask]:
-            return islice(draw(number), len(self.cards))
-
-        await closed_loop(bases, clients, math.inf, each_chart)  # Warm up: opening a chart is measured separately.
-        return await self._point(name, bases, partial(closed_loop, bases, clients, seconds, draw))
-
-    async def openings(self, name: str, base: str) -> Point:
-        """Measure two physicians who open every chart, at the same time and in opposite order."""
-        answers = list[Answer]()
-
-        async def work(who: str, patients: Sequence[str]) -> None:
-            token = self.hospital.token(who)
-            for patient in patients:
-                answers.extend(await open_chart(base, token, patient))
-
-        async def both() -> list[Answer]:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(work, self.doctors[1], self.patients[1:])  # The first was opened at sign-in.
-                nursery.start_soon(work, self.doctors[2], self.patients[:0:-1])
-            return answers
-
-        return await self._point(name, [base], both)
-
-    async def _point(self, name: str, bases: Sequence[str], work: Callable[[], Awaitable[list[Answer]]]) -> Point:
-        nodes = self.hospital.cluster.pids().values()
-        before = [_cpu_s(nodes), self._gateways_s()]
-        began = trio.current_time()
-        answers = await work()
-        lasted = trio.current_time() - began
-        after = [_cpu_s(nodes), self._gateways_s()]
-        good = [one for one in answers if one.status == 200]
-        took, count = sorted(map(_ms, good)), len(good)
-        spent = [1000 * (late - early) / count for early, late in zip(before, after, strict=True)]
-        asked = (one for number, one in enumerate(self.hospital.gateways) if self.base(number) in bases)
-        resident = max((one.usage.rss_bytes for one in asked), default=0) / 1e6
-        quantiles = quantile(took, 0.5), quantile(took, 0.99)
-        return Point(name, count / lasted, *quantiles, resident, spent[1], spent[0], len(answers) - count)
-
-    def _gateways_s(self) -> float:
-        return sum(one.usage.cpu_s for one in (*self.hospital.gateways, self.hospital.vault))
+        await closed_loop([way.base], clients, math.inf, lambda number: islice(draw(number), len(patients)))
+        async with _spent(way.meter, self._others, self._database) as spent:
+            answers = await closed_loop([way.base], clients, seconds, draw)
+        if not (took := sorted(1000 * one.seconds for one in answers if one.status == 200)):
+            raise Unavailable(f"{way} has answered no search in {seconds:g} s")
+        family = (usage(pid) for main in way.meter.pids for pid in family_of(main))
+        gateway_ms, others_ms, database_ms = (one / len(took) for one in spent)
+        speed = len(took) / seconds, quantile(took, 0.5), quantile(took, 0.99)
+        resident_mb = sum(one.rss_bytes for one in family if one is not None) / 1e6
+        way.loads.append(Load(*speed, gateway_ms, others_ms, database_ms, resident_mb, len(answers) - len(took)))
 
 
 @asynccontextmanager
-async def measured_hospital(
-    folder: Path, upstream: Program, charts: dict[str, bytes], show: ProgressDisplay, doctors: int
-) -> AsyncIterator[Measurement]:
-    """Run two gateways in front of this FHIR server, and two in front of a vault with the same charts."""
-    names = [f"dr-{number}" for number in range(doctors + 1)]
-    with Cluster.create(folder / "consortium", MEMBERS) as cluster:
-        show.step("starting four nodes, the vault service and four gateways")
-        await cluster.start()
-        await cluster.wait_ready()
-        with standing(await made(cluster, folder, upstream, modes=MODES, settings=_PATIENCE)) as hospital:
-            hospital.staff(dict.fromkeys(names, "physician"))
-            await hospital.start()
-            organisation = cluster.wallet(hospital.member)
-            async with open_ledger(cluster.founding, cluster.addresses(), organisation.account) as ledger:
-                show.step(f"{len(charts)} patients register and consent")
-                await hospital.enter(ledger, list(charts))
-                cards, now_ms = {}, time.time_ns() // 1_000_000
-                grants = []
-                for name, person in hospital.people.items():
-                    grant, cards[name] = grant_consent(
-                        person,
-                        organisation.organisation,
-                        (),
-                        ("TREAT",),
-                        now_ms - 60_000,
-                        now_ms + DAY_MS,
-                        kind="organisation",
-                        scope=Scope(labels=()),
-                    )
-                    grants.append((name, grant, cards[name]))
-                await hospital.consent(ledger, grants)
-            show.step("ingesting their charts into the vault")
-            await hospital.take_in(charts)
-            show.step("signing in all users")
-            secret = folder / "gateway-1" / STAFF
-            physician = StaffKeys.load(secret, organisation.organisation).of(hospital.issuer.url, names[-1])
-            async with open_ledger(cluster.founding, cluster.addresses(), physician.signing) as ledger:
-                measurement = Measurement(hospital, ledger, physician, cards, names[:-1])
-                for gateway in range(len(MODES)):
-                    async with client(measurement.base(gateway)) as one:
-                        for who in names:
-                            answer = await one.ask(Ask(SMALL_SEARCH + next(iter(charts)), hospital.token(who)))
-                            assert answer.status == 200, (gateway, who, answer.status, answer.body[:300])
-                yield measurement
+async def _spent(*meters: Meter) -> AsyncIterator[list[float]]:
+    """Yield a list that afterwards has each meter's CPU time for the block, and for delivering its access details."""
+    spent, before = list[float](), [one.ms() for one in meters]
+    yield spent
+    await trio.sleep(_DELIVERY_S)
+    spent += (max(one.ms() - early, 0) for one, early in zip(meters, before, strict=True))
 
 
-def _ms(answer: Answer) -> float:
-    assert answer.status == 200, (answer.status, answer.body[:300])
-    return 1000 * answer.seconds
+def _rotated(ways: Sequence[Way], turn: int) -> list[Way]:
+    """Begin each turn with another way, because the first one fills the FHIR server's caches for the others."""
+    first = turn % len(ways)
+    return [*ways[first:], *ways[:first]]
 
 
-def _cpu_s(pids: Iterable[int]) -> float:
-    found = [usage(pid) for pid in pids]
-    return sum(one.cpu_s for one in found if one is not None)
+def _pid(program: Program) -> int:
+    assert program.process is not None, f"{program.name} has been started"
+    return program.process.pid
