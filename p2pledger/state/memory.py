@@ -25,8 +25,12 @@ _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
 """The cache is cleared when it holds this many keys. The set of frequently read keys is far smaller."""
 DERIVED_MAX = 65_536
-"""The cache is also cleared at this many derived values: three for each of 10,000 senders, and two for each of the
-patients whom they read. Dropped values count, as their other dependencies still list them.
+"""The cache is also cleared at this many derived values. Dropped values count, as their other dependencies still list
+them.
+"""
+DEPENDENCIES_MAX = 131_072
+"""It is also cleared once they have recorded this many keys and prefixes. Most values read one or two, but some read
+hundreds, and each takes a few hundred bytes.
 """
 LARGE_BYTES, LARGE_BYTES_MAX = 1_024, 8 * 1024**2
 """A derived value is large if it was made from more bytes than the first number. The cache is cleared when the large
@@ -63,6 +67,7 @@ class StateCache:
     """
 
     __slots__ = (
+        "_dependencies",
         "_depending",
         "_derivations",
         "_filtering",
@@ -79,7 +84,7 @@ class StateCache:
         self.get = cast(Get, self.values.__getitem__)
         """Looks up a key. For a cached key, no Python function is called."""
         self.derived: dict[Place, Any] = {}
-        self._derivations = 0
+        self._derivations = self._dependencies = 0
         self._depending: dict[bytes, list[Place]] = {}
         """The derived values that depend on each key or prefix."""
         self._filtering: dict[bytes, dict[Matches, list[Place]]] = {}
@@ -130,14 +135,16 @@ class StateCache:
 
     def derive(self, place: Place, state: StateView) -> Any:
         """Call a function on `state`, and cache its result with the keys and prefixes that it read."""
-        if self._derivations >= DERIVED_MAX or self._large_bytes > LARGE_BYTES_MAX:
-            self._derivations = self._large_bytes = 0
+        is_full = self._derivations >= DERIVED_MAX or self._dependencies >= DEPENDENCIES_MAX
+        if is_full or self._large_bytes > LARGE_BYTES_MAX:
+            self._derivations = self._dependencies = self._large_bytes = 0
             for known in (self.derived, self._depending, self._filtering, self._large, self._watched):
                 known.clear()
         self._derivations += 1
         noting = _Noting(state)
         function, argument = place
         value = function(argument, noting)
+        self._dependencies += len(noting.keys) + len(noting.scans)
         for key in noting.keys:
             self._depending.setdefault(key, []).append(place)
             if key and key[0] not in self._watched:

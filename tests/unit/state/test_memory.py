@@ -96,6 +96,17 @@ def test_large_results_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch
         assert len(state.memory.derived) <= 7
 
 
+def test_a_value_that_is_derived_again_and_again_does_not_pile_up_dependencies(monkeypatch) -> None:
+    """Such as the rule of a patient with many restrictions, and a consent whose uses are counted."""
+    monkeypatch.setattr(memory, "DEPENDENCIES_MAX", 500)
+    state = Overlay(NOTHING)
+    state.apply({b"a%d" % number: b"1" for number in range(100)})
+    for number in range(20):
+        state.apply({b"a0": b"%d1" % number})
+        assert remembered_filtered(b"a", state)[0] == (b"a0", b"%d1" % number)
+        assert sum(map(len, state.memory._depending.values())) <= 500
+
+
 def test_a_view_without_a_memory_is_always_asked() -> None:
     """As snapshots are."""
     assert remembered_pointed_at(b"a", NOTHING) == (None, None)
