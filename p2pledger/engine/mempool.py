@@ -15,7 +15,11 @@ queue.
 UNDECIDED_LEAST = 1_000
 """The number of pending transactions that is always allowed, however slow or idle the chain has been."""
 UNDECIDED_SHARED = 2 * limits.BLOCK_TRANSACTIONS_MAX
-"""A small consortium's nodes always allow their shares of this many, so that a sudden load can fill large blocks."""
+"""A small consortium's nodes allow their shares of this many, so that a sudden load can fill large blocks."""
+BACKLOG_LEAST = 100
+"""While this many transactions stay pending, that allowance shrinks towards what the chain commits in four seconds.
+Otherwise an emergency access would keep waiting behind a queue that a slow chain needs much longer for.
+"""
 _SHARES_LEAST = 4
 _RATE_MS = 500
 
@@ -39,7 +43,7 @@ class Mempool:
         self._decided = 0
         """The number of our transactions committed since the throughput was last measured."""
         self._rate_at_ms = 0
-        self._undecided_least = self._undecided_now_max = UNDECIDED_LEAST
+        self._share = self._undecided_least = self._undecided_now_max = UNDECIDED_LEAST
         self.oldest_ms = 0
 
     def limit(self, transactions_max: int, bytes_max: int) -> None:
@@ -48,8 +52,8 @@ class Mempool:
         self._undecided_max = 4 * transactions_max
 
     def share_with(self, validators: int) -> None:
-        """Set the number of pending transactions that is always allowed, for a consortium of this size."""
-        self._undecided_least = max(UNDECIDED_SHARED // max(validators, _SHARES_LEAST), UNDECIDED_LEAST)
+        """Set the number of pending transactions that a sudden load may reach, for a consortium of this size."""
+        self._share = self._undecided_least = max(UNDECIDED_SHARED // max(validators, _SHARES_LEAST), UNDECIDED_LEAST)
         self._undecided_now_max = max(self._undecided_now_max, min(self._undecided_least, self._undecided_max))
 
     def __len__(self) -> int:
@@ -145,6 +149,10 @@ class Mempool:
         passed_ms = now_ms - self._rate_at_ms
         if passed_ms >= _RATE_MS:
             ahead = UNDECIDED_S * 1000 * self._decided // passed_ms
+            least = self._share
+            if len(self._taken) >= BACKLOG_LEAST:  # Averaged, because one measurement may cover only one batch.
+                least = min((7 * self._undecided_least + 2 * ahead) // 8, least)
+            self._undecided_least = max(least, UNDECIDED_LEAST)
             self._undecided_now_max = min(max(ahead, self._undecided_least), self._undecided_max)
             self._decided, self._rate_at_ms = 0, now_ms
 

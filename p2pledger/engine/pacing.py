@@ -48,7 +48,8 @@ class BlockSizeTarget:
         self._open[height], self.built_ms = (transactions, now_ms), now_ms
 
     def forget(self) -> None:
-        """Forget the proposed blocks, which may never be executed after a view change."""
+        """Forget the proposed blocks after a view change, and any larger target, which may have caused it."""
+        self.transactions = min(self.transactions, limits.BLOCK_TRANSACTIONS_TARGET)
         self._open.clear()
         self.rounds.forget()
 

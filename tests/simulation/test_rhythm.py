@@ -9,6 +9,7 @@ from bench.ceiling import LoadedWorld, scaled_limits
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.events import BlockExecuted
 from p2pledger.primitives import limits
+from p2pledger.sim.campaign import demand_progress
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.world import World
@@ -21,12 +22,12 @@ START_MS = 1_000
 class Timed(World):
     """Four nodes, and how long each transaction took at the node that it was given to."""
 
-    def __init__(self, hop_ms: int) -> None:
+    def __init__(self, hop_ms: int, faults: Faults | None = None) -> None:
         self.given: dict[tuple[int, bytes], int] = {}
         self.took_ms: list[int] = []
         self.batches: dict[int, int] = {}
         self.sizes: set[int] = set()
-        super().__init__(1, 4, Faults(delay_ms=(hop_ms, hop_ms)), parameters=Parameters())
+        super().__init__(1, 4, faults or Faults(delay_ms=(hop_ms, hop_ms)), parameters=Parameters())
 
     def give(self, index: int) -> None:
         self.given[index, self.submit(index)] = self.now
@@ -92,6 +93,22 @@ def test_blocks_grow_with_the_load_and_shrink_after_it() -> None:
         world.run_until(world.now + 2_000)
     assert sorted(world.took_ms[600:]) == [30, 40, 40, 40]
     assert not any(node.engine.view_changes for node in world.nodes)
+
+
+def test_nothing_is_lost_if_the_primary_crashes_while_blocks_are_large() -> None:
+    """Ordinary seeds send too little to reach the larger sizes. All sizes are divided by 100."""
+    with scaled_limits(100):
+        world = Timed(5, Faults(delay_ms=(2, 10), loss=0.01, duplicate=0.02))
+        primary, *backups = sorted(world.nodes, key=lambda node: not node.engine.replica.is_primary)
+        for number in range(450):
+            world.at(START_MS + number // 3, partial(world.give, backups[number % 3].index))
+        while max(world.sizes, default=0) < 2 * limits.BLOCK_TRANSACTIONS_TARGET:
+            assert world.step() and world.now < START_MS + 2_000
+        primary.crash()
+        world.run_until(START_MS + 4_000)
+        assert len(world.took_ms) == 450 and all(node.engine.view_changes for node in backups)
+        world.heal()
+        demand_progress(world)
 
 
 def test_across_regions_blocks_grow_until_they_are_full() -> None:

@@ -1,5 +1,9 @@
 """How large a primary makes its blocks, how long it gathers, and how much is taken in ahead."""
 
+from collections import deque
+from itertools import count, islice
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -89,6 +93,14 @@ def test_a_block_that_was_lost_is_forgotten() -> None:
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET
 
 
+def test_a_view_change_ends_large_blocks() -> None:
+    """A block that outlasts the timeout is never timed, so its primary would repeat the mistake in its next view."""
+    pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive=True))
+    assert [timed(pace, height, pace.transactions, 10) for height in range(1, 10)][-1] == 3_000
+    pace.forget()
+    assert pace.transactions == BLOCK_TRANSACTIONS_TARGET
+
+
 @given(blocks=st.lists(st.tuples(st.integers(0, 5_000), st.integers(0, 3_000))))
 @pytest.mark.parametrize(("is_adaptive", "most"), [(False, BLOCK_TRANSACTIONS_TARGET), (True, 5_000)])
 def test_the_size_stays_within_its_bounds(is_adaptive: bool, most: int, blocks: list[tuple[int, int]]) -> None:
@@ -141,6 +153,24 @@ def test_a_small_consortium_has_room_for_a_sudden_load_however_idle_it_was(valid
     assert pool.room == room
     pool.block_decided(60_000)
     assert pool.room == room
+
+
+@pytest.mark.parametrize(("per_s", "allowed"), [(100, 1_000), (400, 1_600), (700, 2_500)])
+def test_a_lasting_backlog_is_cut_to_four_seconds_of_work(per_s, allowed) -> None:
+    """P23: an emergency access waits behind it. Once it is gone, the next sudden load has room again."""
+    pool, nonces = Mempool(), count()
+    pool.share_with(4)
+    pending = deque()
+    for now_ms in range(500, 20_001, 500):
+        for nonce in islice(nonces, max(0, pool.bulk_room)):
+            pending.append(SimpleNamespace(body=SimpleNamespace(sender=b"", nonce=nonce), id=b"", data=b""))
+            pool.add(pending[-1], now_ms)
+        pool.all_decided([pending.popleft() for _ in range(per_s // 2)])
+        pool.block_decided(now_ms)
+    assert pool.room + len(pending) == pytest.approx(allowed, rel=0.01)
+    pool.all_decided(pending)
+    pool.block_decided(60_000)
+    assert pool.room == 2_500
 
 
 def test_who_sends_many_leaves_room_for_who_sends_one() -> None:
