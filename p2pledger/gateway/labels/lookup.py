@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
+from math import inf
 
 import structlog
 import trio
@@ -29,7 +30,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import REFERRERS, categories_of
-from p2pledger.gateway.labels.sharing import SharedLookups
+from p2pledger.gateway.labels.sharing import SHARED_S_MAX, SharedLookups
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import Fault
@@ -122,16 +123,16 @@ class Labeller:
             return [own or None for own in marked]
         return [*marked]
 
-    def is_new(self, item: ExtractedResource) -> bool:
-        """Return whether a record is so new that the server's searches may miss the records that came with it."""
+    def is_new(self, item: ExtractedResource, search_age_s: float) -> bool:
+        """Return whether a record is so new that a search of this age may have missed the records that came with it."""
         lag_s = self.upstream.traits.index_lag_s
         changed_s = item.derived(_changed_s) if lag_s else None
-        return changed_s is not None and -_CLOCK_SKEW_S < self.now_s() - changed_s < lag_s
+        return changed_s is not None and -_CLOCK_SKEW_S < self.now_s() - changed_s < lag_s + search_age_s
 
     def _have_settled(self, items: Sequence[ExtractedResource]) -> bool:
         """Return whether all these records are known to be older than any shared lookup."""
         before_s = self.now_s() - SETTLED_S - self.upstream.traits.index_lag_s
-        return all((changed_s := one.derived(_changed_s)) is not None and changed_s < before_s for one in items)
+        return all(one.derived(_changed_by_s) < before_s for one in items)
 
 
 def _changed_s(item: ExtractedResource) -> float | None:
@@ -139,6 +140,15 @@ def _changed_s(item: ExtractedResource) -> float | None:
         with suppress(ValueError, OverflowError):
             return datetime.fromisoformat(str(changed)).timestamp()
     return None
+
+
+def _changed_by_s(item: ExtractedResource) -> float:
+    """Return when a record was last changed at the latest. A time without a zone could be hours too early."""
+    for changed in values_at(item.resource, ["meta", "lastUpdated"]):
+        with suppress(ValueError, OverflowError):
+            moment = datetime.fromisoformat(str(changed))
+            return inf if moment.tzinfo is None else moment.timestamp()
+    return inf
 
 
 def _is_marked(item: ExtractedResource, tables: Sequence[CodeTable]) -> bool:
@@ -262,7 +272,7 @@ class LabelLookup:
         """Return the records that were found for a need, and mark its heir if there may be others."""
         if need.name is None:
             found = self._fetcher.referring(need.kind, need.heir.item)
-            if self._labeller.is_new(need.heir.item):
+            if self._labeller.is_new(need.heir.item, 0 if self._fetcher.shared is None else SHARED_S_MAX):
                 need.heir.doubts(need.steps[0])
                 self._has_new_records = True
         elif (known := current.get((need.kind, need.name))) is not None:

@@ -41,7 +41,9 @@ class Gateway:
     async def labels(self, record=RESULT, reader="dr-weber"):
         http = httpx2.AsyncClient(transport=httpx2.MockTransport(self._answer))
         upstream = Upstream(http, BASE, 5_000, traits=self.server.traits)
-        labeller = Labeller(upstream, LabellingPolicy(), 100, self.server.listed_max, lambda: NOW_S)
+        labeller = Labeller(
+            upstream, LabellingPolicy(), 100, self.server.listed_max, lambda: NOW_S + trio.current_time()
+        )
         items = [extracted(record, self.server.bundle)]
         lookup = await labeller.begin("ann", items, "TREAT", self.sharing.for_answer(reader))
         return (await lookup.complete([0]))[0]
@@ -106,6 +108,26 @@ async def test_a_record_that_may_be_new_is_never_labelled_by_earlier_lookups(gat
     meta = {} if age_s is None else {"lastUpdated": datetime.fromtimestamp(NOW_S - age_s, UTC).isoformat()}
     gateway.server.put(new := a("Observation", "new", meta=meta), REPORT | {"result": [to("Observation/new")]})
     assert await gateway.labels(new) == HIV
+
+
+@pytest.mark.parametrize("changed", ["2001-01-01T00:00:00", "2001-01-01"])
+async def test_a_time_without_a_zone_does_not_show_that_a_record_is_old(gateway, autojump_clock, changed):
+    await gateway.labels()
+    gateway.server.put(REPORT)
+    assert await gateway.labels(RESULT | {"meta": {"lastUpdated": changed}}) == HIV
+
+
+async def test_a_lookup_from_before_the_server_has_indexed_a_source_resolves_nothing(gateway, autojump_clock):
+    gateway.server.traits = ServerTraits(index_lag_s=10)
+    meta = {"lastUpdated": datetime.fromtimestamp(NOW_S - 9.5, UTC).isoformat()}
+    gateway.server.put(a("Observation", "source", meta=meta))
+    derived = a("Observation", "derived", meta=LONG_AGO, derivedFrom=[to("Observation/source")])
+    assert await gateway.labels(derived) == DOUBTFUL
+    await trio.sleep_until(0.6)
+    gateway.server.put(REPORT | {"result": [to("Observation/source")]})
+    assert await gateway.labels(derived) == DOUBTFUL
+    await trio.sleep_until(1.6)
+    assert await gateway.labels(derived) == HIV
 
 
 @pytest.mark.parametrize("kind", ["DiagnosticReport", "Encounter"])
@@ -222,6 +244,43 @@ async def test_a_write_through_one_gateway_counts_at_once_at_another(tmp_path, i
         written = await other.http.post(url, json=body, headers=place.token(scope="user/*.cruds"))
         assert written.is_success, written.text
         assert await shown(place) == await shown(other) == []
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("lasting_windows")
+async def test_every_kind_of_write_ends_the_sharing(tmp_path):
+    def about_ann(name):
+        return observation(name, subject=to("Patient/ann"), identifier=[{"system": "urn:lab", "value": name}])
+
+    amend = {"content": '[{"op": "add", "path": "/status", "value": "amended"}]'}
+    entry = {"resource": about_ann("batched"), "request": {"method": "POST", "url": "Observation"}}
+    file = {"X-Security-Context": "Patient/ann", "Content-Type": "text/plain"}
+    writes = [
+        ("PUT", "Observation/other", {"json": about_ann("other")}, {}),
+        ("PUT", "Observation?patient=ann&identifier=urn:lab|other", {"json": about_ann("other")}, {}),
+        ("PATCH", "Observation/other", amend, {"Content-Type": "application/json-patch+json"}),
+        ("DELETE", "Observation/other", {}, {}),
+        ("POST", "Observation", {"json": about_ann("new")}, {"If-None-Exist": "patient=ann&identifier=urn:lab|new"}),
+        ("POST", "", {"json": {"resourceType": "Bundle", "type": "batch", "entry": [entry]}}, {}),
+        ("POST", "Binary", {"content": "A letter."}, file),
+    ]
+    delete = {"types": ["Observation"], "server_checks_references": False}
+    async with place_in(tmp_path, leases=DEFAULT_LEASES, rules=3, delete=delete) as place:
+
+        async def looks_up():
+            place.behind.asked.clear()
+            assert ids(await place.get("Observation?patient=ann&_id=result")) == ["result"]
+            return any(one.startswith("/DiagnosticReport?") for one in place.behind.asked)
+
+        with_result(place)
+        place.behind.put(about_ann("other") | {"meta": {"versionId": "1"}})
+        await looks_up()
+        for method, path, body, more in writes:
+            assert not await looks_up()
+            headers = place.token(scope="user/*.cruds") | more
+            written = await place.http.request(method, f"{place.url}/{path}", headers=headers, **body)
+            assert written.is_success, written.text
+            assert await looks_up(), (method, path)
 
 
 @pytest.mark.slow
