@@ -153,6 +153,10 @@ class Queue:
     def _append_in_one_statement(
         self, connection: "Connection", items: Sequence[tuple[int, bytes, bytes]], needs: Sequence[tuple[int, bytes]]
     ) -> set[int]:
+        match items, needs:
+            case [(batch, key, value)], [(needing, needed)] if key and batch == needing:
+                values = {"group_key": key, "value": value, "needed": needed, "stripe": key[0] % _STRIPES}
+                return set() if connection.run(connection.server_sql.append_one, kind=self._kind, **values) else {batch}
         ((refused,),) = connection.run(
             connection.server_sql.append_batches,
             kind=self._kind,

@@ -38,6 +38,15 @@ WITH turn AS MATERIALIZED (
 )
 SELECT array(SELECT batch FROM refused)
 """
+# The same for one item that requires one group, which is what a lone answer of a gateway appends.
+_APPEND_ONE = """
+INSERT INTO items (kind, group_key, value)
+SELECT kind, %(group_key)s, %(value)s FROM open_groups
+WHERE kind = %(kind)s::text AND name = %(needed)s
+    AND (SELECT pg_advisory_xact_lock(hashtext(current_schema() || %(kind)s::text), %(stripe)s::integer)) IS NOT NULL
+FOR KEY SHARE
+RETURNING id
+"""
 _STATUS = """
 WITH other AS (
     SELECT nspname::text AS name, relnamespace AS schema, relowner AS owner
@@ -78,6 +87,7 @@ class PostgresStatements(Statements):
     """The statements for a server."""
 
     append_batches = Statement(_APPEND, is_change=True)
+    append_one = Statement(_APPEND_ONE, is_change=True)
     server_status = Statement(_STATUS, is_change=False, constants={"table": FORMAT_TABLE})
     newest_revision = Statement(_NEWEST_REVISION, is_change=False)
     put_revision = Statement(_PUT_REVISION, is_change=True)

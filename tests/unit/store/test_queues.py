@@ -83,6 +83,15 @@ def test_a_batch_is_refused_whole_unless_all_its_groups_are_open(queue):
     assert queue.append_batches([]) == []
 
 
+def test_a_lone_item_is_refused_only_if_its_own_batch_needs_a_sealed_group(queue):
+    queue.open([b"open", b"sealed"])
+    queue.seal([b"sealed"])
+    assert queue.append_batches([Batch([NewItem(b"1", b"ann")], [b"open"])]) == [True]
+    assert queue.append_batches([Batch([NewItem(b"2", b"ann")], [b"sealed"])]) == [False]
+    assert queue.append_batches([Batch([], [b"sealed"]), Batch([NewItem(b"3", b"ann")])]) == [False, True]
+    assert values(queue.peek(b"ann")) == [b"1", b"3"]
+
+
 def test_a_queue_and_rows_change_in_one_transaction(queue, store):
     queue.append([b"1"])
     claimed = queue.claim(HOUR_S)
@@ -121,12 +130,13 @@ def test_two_writers_and_two_consumers_lose_nothing_and_keep_the_order_of_each_g
     assert all(numbers == sorted(numbers) for numbers in ids.values())
 
 
-def test_whatever_was_accepted_is_visible_after_the_seal(queue):
+@pytest.mark.parametrize("group", [b"", b"ann"])
+def test_whatever_was_accepted_is_visible_after_the_seal(queue, group):
     queue.open([b"lease"])
 
     def write():
         accepted = 0
-        while queue.append_batches([Batch([NewItem(b"answer")], [b"lease"])]) == [True]:
+        while queue.append_batches([Batch([NewItem(b"answer", group)], [b"lease"])]) == [True]:
             accepted += 1
         return accepted
 
