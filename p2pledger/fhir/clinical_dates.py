@@ -118,7 +118,7 @@ def months_of(resource: Resource) -> tuple[int, int] | None:
         if dates:
             ends = list(_values(resource, [_ENDS[kind]], kind)) if kind in _ENDS else []
             ended = [_checked(*one) for element, value in ends for one in _within(value, element)]
-            first = min(map(month_of, dates))
+            first = min(map(_first_month, dates))
             if any(_goes_on(value) for _, value in found + ends):
                 return first, MONTH_LAST
             return first, max(first, *map(_last_month, dates + ended))
@@ -157,6 +157,11 @@ def month_of(date: str) -> int:
         instants(date, "date")
     except InvalidInput as error:
         raise Rejected(Code.E_FHIR_INVALID, "not a FHIR date") from error
+    return _first_month(date)
+
+
+def _first_month(date: str) -> int:
+    """Return the `month_of` a date that is known to be valid."""
     month = int(date[:4]) * 100 + int(date[5:7] or 1)
     if not MONTH_FIRST <= month <= MONTH_LAST:
         raise Rejected(Code.E_FHIR_INVALID, f"year {date[:4]} lies outside 1900 to 2999")

@@ -109,16 +109,18 @@ def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set
     `meta`. The names of a concept count only if no table knows any of its codes.
     """
     found: set[Label] = set()
-    is_clinical = is_judged = False
+    is_clinical, known = False, set[tuple[str, str]]()
     for system, code in codings({name: member for name, member in resource.items() if name != "meta"}):
-        labels = look_up(system, code, tables)
-        found.update(labels or ())
-        is_judged |= labels is not None
+        if (labels := look_up(system, code, tables)) is not None:
+            found.update(labels)
+            known.add((system, code))
         is_clinical |= is_clinical_system(system)
     for concept in concepts(resource):
+        if any(code and (system, code) in known for system, code, _ in concept.codings):
+            continue
         if (names := concept.names) and not is_known(concept, tables):
             found.update(*(labels_of_text(name, _term_indexes(tables)) for name in names))
-    return found - {"N"}, is_clinical and not is_judged
+    return found - {"N"}, is_clinical and not known
 
 
 def look_up(system: str, code: str, tables: Sequence[CodeTable]) -> Labels | None:

@@ -216,9 +216,10 @@ def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     """Yield the links in one JSON object. An identifier beside a literal reference becomes its `also`."""
     if element == "education":  # Immunization.education.reference is the URL of a leaflet.
         return
-    stated, targets = value.get("type"), list(_literal(value)) or list(_logical(value, element))
+    logical = list(_logical(value, element))
+    stated, targets = value.get("type"), list(_literal(value)) or logical
     implied = local_id(stated) if stated and isinstance(stated, str) else None
-    also = next((Link(*one, element) for one in _logical(value, element) if one not in targets), None)
+    also = next((Link(*one, element) for one in logical if one not in targets), None)
     for kind, name in targets:
         if kind or implied or element not in _PEOPLE_AND_PLACES:
             yield Link(kind or implied, name, element, also)
@@ -320,7 +321,7 @@ def _literal(value: Mapping[str, Any]) -> Iterator[tuple[str | None, str]]:
 
 
 def _logical(value: Mapping[str, Any], element: str) -> Iterator[tuple[str | None, str]]:
-    name = _identifier(value.get("identifier"))
+    name = _identifier(value["identifier"]) if "identifier" in value else None
     if name is not None and "resourceType" not in value and element not in _PEOPLE_AND_PLACES:
         kind = value.get("type")
         yield (local_id(kind) if isinstance(kind, str) else None), name

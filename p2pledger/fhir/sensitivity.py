@@ -211,8 +211,8 @@ def _marks(value: Any, tags: Tags, *, with_codes: bool) -> Iterator[tuple[Label,
         for item in value:
             yield from _marks(item, tags, with_codes=with_codes)
     elif isinstance(value, dict):
-        if with_codes and isinstance(value.get("code"), str):
-            yield _coded(value)
+        if with_codes and isinstance(value.get("code"), str) and (labels := _coded(value)):
+            yield labels
         meta = value.get("meta")
         if isinstance(meta, dict) and "security" in meta:
             yield from (_mark(one, tags) for one in _each(_reasons(meta.get("security"), tags)))

@@ -74,7 +74,7 @@ def _matches(words: Sequence[str], index: TermIndex) -> Iterator[tuple[int, Term
     occurs: dict[_Phrase, bool] = {}  # Without this, a long text that repeats a term would take quadratic time.
     for start, word in enumerate(words):
         for term in index.get(word[:_STEM_MIN], ()):
-            if _is_at(words, start, term.phrase):
+            if (term.phrase[0] == word or term.phrase[0][-1] == "*") and _is_at(words, start, term.phrase):
                 for phrase in (one for one in term.context if one not in occurs):
                     occurs[phrase] = any(_is_at(words, place, phrase) for place in range(len(words)))
                 if all(occurs[phrase] for phrase in term.context):
