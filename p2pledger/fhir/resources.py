@@ -1,5 +1,6 @@
 """Take FHIR references apart, and find the organisations that a resource refers to."""
 
+import re
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -16,6 +17,7 @@ _ORGANISATION_FIELDS = (
     "performer",
     "sourceOrganization",
 )
+_USUAL_URL = re.compile(r"https?://[\w.:-]+/[^|]*", re.ASCII)
 
 
 def organisation_references(resource: Resource) -> tuple[str, ...]:
@@ -56,11 +58,14 @@ def local_id(reference: str) -> str:
 
 def server_of(address: str) -> str:
     """Return `https://server/fhir` for `https://server/fhir/Patient/7`, or an empty string if it is not a URL."""
+    return without_version(address).rsplit("/", 2)[0] if _USUAL_URL.fullmatch(address) or _is_url(address) else ""
+
+
+def _is_url(address: str) -> bool:
     try:
-        is_address = address.count("/") > 1 and "|" not in address and urlsplit(address).netloc != ""
+        return address.count("/") > 1 and "|" not in address and urlsplit(address).netloc != ""
     except ValueError:  # A malformed URL such as `http://[server/Patient/7` counts as an unknown server.
-        is_address = True
-    return without_version(address).rsplit("/", 2)[0] if is_address else ""
+        return True
 
 
 def without_version(reference: str) -> str:

@@ -1,9 +1,12 @@
 """Build the gateway's public URLs, and put them in place of the upstream server's."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from urllib.parse import quote, urlencode
+
+_is_unreserved = re.compile(r"[\w.~-]*", re.ASCII).fullmatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,14 +20,20 @@ class BaseUrls:
 
     def url(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> str:
         """Return the public URL of a path."""
-        query = f"?{urlencode(parameters)}" if parameters else ""
-        return "/".join((self.base, *(quote(part, safe="$") for part in path))) + query
+        return url_below(self.base, path, parameters)
 
     def rewritten(self, data: bytes) -> bytes:
         """Return JSON text in which the upstream server's URLs point to the gateway."""
         for old, new in () if self.upstream is None else _rewrites(self.upstream, self.base):
             data = data.replace(old, new)
         return data
+
+
+def url_below(base: str, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> str:
+    """Return the URL of a path with its query. Most types, ids and parameters need no escaping."""
+    address = "/".join([base, *[part if _is_unreserved(part) else quote(part, safe="$") for part in path]])
+    query = "&".join(["=".join(pair) if _is_unreserved("".join(pair)) else urlencode([pair]) for pair in parameters])
+    return f"{address}?{query}" if query else address
 
 
 @lru_cache

@@ -13,8 +13,9 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any
-from urllib.parse import parse_qsl, quote, urlencode, urljoin, urlsplit
+from operator import itemgetter
+from typing import Any, TypeAlias
+from urllib.parse import parse_qsl, urljoin, urlsplit
 
 import httpx2
 import structlog
@@ -40,6 +41,7 @@ from p2pledger.gateway.upstream.notices import (
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
 from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
+from p2pledger.gateway.urls import url_below
 from p2pledger.http.client import get_with_headers
 from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
 from p2pledger.primitives.codec import Value
@@ -81,6 +83,7 @@ _EXAMINED_BYTES_MAX = 16 * 1024 * 1024
 _OUTCOME_BYTES_MAX = 64 * 1024
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _log = structlog.get_logger()
+_Keyed: TypeAlias = dict[object, ExtractedResource]
 
 
 class UpstreamResult(Value, frozen=True):
@@ -129,34 +132,35 @@ class _CollectedPages:
     """The pages of one search, which may arrive from several categories at once."""
 
     records_max: int
-    _pages: list[tuple[int, ResultPage]] = field(default_factory=list)
+    _pages: list[tuple[int, ResultPage, _Keyed]] = field(default_factory=list)
     _keys: set[object] = field(default_factory=set)
     _size: int = 0
 
     def add(self, place: int, page: ResultPage) -> None:
         """Add a page of the category at this place. Raises TOO_MANY."""
-        self._pages.append((place, page))
-        self._keys.update(key for key, _ in _keyed(page, len(self._keys)))
+        records = _keyed(page, len(self._keys))
+        self._pages.append((place, page, records))
+        self._keys.update(records)
         self._size += page.size
         # A total may be an estimate, so only one far above the limit saves the further pages.
         is_far_over = page.next_url is not None and (page.total or 0) > 2 * self.records_max
         if is_far_over or len(self._keys) > self.records_max or self._size > RESPONSE_BYTES_MAX:
-            raise TooManyRecords(has_warnings=any(one.warnings for _, one in self._pages))
+            raise TooManyRecords(has_warnings=any(one.warnings for _, one, _ in self._pages))
 
     def result(self) -> UpstreamResult:
         """Return the records in the order of their categories, whichever was answered first."""
         found, warnings = dict[object, ExtractedResource](), dict[str, None]()
-        for _, page in sorted(self._pages, key=lambda one: one[0]):
-            found.update(_keyed(page, len(found)))
+        for _, page, records in sorted(self._pages, key=itemgetter(0)):
+            found.update(records)
             warnings.update(dict.fromkeys(page.warnings))
         return UpstreamResult([*found.values()], tuple(warnings))
 
 
-def _keyed(page: ResultPage, start: int) -> Iterable[tuple[object, ExtractedResource]]:
-    """Pair records with keys, because a server that pages by offset repeats a record when another one is added."""
+def _keyed(page: ResultPage, start: int) -> _Keyed:
+    """Give records keys, because a server that pages by offset repeats a record when another one is added."""
     if page.search.path[-1] == "_history":
-        return enumerate(page.items, start)
-    return (((item.resource_type, item.resource.get("id")), item) for item in page.items)
+        return dict(enumerate(page.items, start))
+    return {(item.resource_type, item.resource.get("id")): item for item in page.items}
 
 
 class TooManyRecords(RequestError):
@@ -230,8 +234,7 @@ class Upstream:
 
     async def operation(self, path: Sequence[str], arguments: Sequence[tuple[str, str]]) -> ExtractedResource:
         """Return the one resource that a GET request answers with."""
-        query = f"?{urlencode(arguments)}" if arguments else ""
-        page = await _parse(await self._get(self._address(path) + query), self.cache)
+        page = await _parse(await self._get(url_below(self.base, path, arguments)), self.cache)
         if len(page.items) != 1:
             raise RequestError(NO_UPSTREAM)
         return page.items[0]
@@ -395,9 +398,9 @@ class Upstream:
     async def _start(self, search: UpstreamSearch) -> ResultPage:
         """Fetch a first page. A category that the server always withholds gives an empty one, with a warning."""
         category = [("category", one) for one in search.categories[:1]]
-        query = urlencode([*search.parameters, *category, ("_count", str(self.traits.page_size))])
+        url = url_below(self.base, search.path, [*search.parameters, *category, ("_count", str(self.traits.page_size))])
         try:
-            return await self._result_page(search, f"{self._address(search.path)}?{query}", frozenset())
+            return await self._result_page(search, url, frozenset())
         except Withheld:
             if not search.categories:
                 raise
@@ -485,9 +488,6 @@ class Upstream:
         resource whose subject has only a display text counts as being about the record's own patient.
         """
         return item.derived(_owners, self.base)
-
-    def _address(self, path: Sequence[str]) -> str:
-        return "/".join((self.base, *(quote(part, safe="$") for part in path)))
 
     def _next_url(self, url: str, end: BundleEnd) -> str | None:
         """Return the URL of the next page, always at the configured host.

@@ -8,7 +8,7 @@ import pytest
 
 from p2pledger.fhir.clinical_dates import clinical_date, month_of
 from p2pledger.fhir.compartments import CLASSES, class_of
-from p2pledger.fhir.resources import local_id, organisation_references
+from p2pledger.fhir.resources import local_id, organisation_references, server_of
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
 from p2pledger.fhir.subjects import PatientResolver
 from p2pledger.primitives.errors import Rejected
@@ -66,6 +66,12 @@ def test_references_of_every_spelling() -> None:
     assert organisation_references(encounter) == ("o",)
     claim = {"resourceType": "Claim", "provider": {"reference": "Practitioner/p"}}
     assert organisation_references(claim) == ()
+
+
+def test_only_a_url_has_a_server() -> None:
+    assert server_of("https://a.example:8443/fhir/Patient/7/_history/2") == "https://a.example:8443/fhir"
+    assert server_of("HTTP://[::1]/Patient/7") == "HTTP://[::1]"
+    assert server_of("Patient/7/_history/2") == server_of("https://a.example/ids|7") == server_of("http:///a/7") == ""
 
 
 def test_fidel_bins_has_seven_allergies_and_trenton_turner_four_organisations() -> None:

@@ -15,7 +15,7 @@ from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.search import ReleasedPage
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset
-from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.urls import BaseUrls, url_below
 from p2pledger.http.errors import FHIR_JSON
 
 _BY_CONSENT = {
@@ -121,7 +121,7 @@ def _as_version(item: ExtractedResource) -> bytes:
 
 
 def _full_url(item: ExtractedResource, base: str) -> bytes:
-    return json.dumps(BaseUrls(base, None).url((item.resource_type, str(item.resource.get("id"))))).encode()
+    return json.dumps(url_below(base, (item.resource_type, str(item.resource.get("id"))))).encode()
 
 
 def _batch_entry(answer: Response) -> bytes:
