@@ -138,7 +138,9 @@ class _Inbox:
     """The messages that an application has not received yet. While it is full, the connection is not read."""
 
     def __init__(self, size: int) -> None:
-        self._sender, self._receiver = trio.open_memory_channel[Message](size)
+        self._sender: trio.MemorySendChannel[Message]
+        self._receiver: trio.MemoryReceiveChannel[Message]
+        self._sender, self._receiver = trio.open_memory_channel(size)
         self._disconnect: Message = {"type": "http.disconnect"}
         self._complete = trio.Event()
 

@@ -46,7 +46,6 @@ from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
-from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
 
 _PROVIDER_S = 2.0
@@ -262,8 +261,8 @@ class FhirApi:
         if self.details is None:
             return Trail()
         requestor = Requestor(
-            organisation=Bytes16(self.reads.directory.custodian.organisation),
-            did=None if reader is None else Bytes16(reader.did),
+            organisation=self.reads.directory.custodian.organisation,
+            did=None if reader is None else reader.did,
             issuer=truncate(caller.issuer),
             subject=truncate(caller.subject),
             application=truncate(caller.application or request.headers.get("user-agent", ""), _APPLICATION_MAX),

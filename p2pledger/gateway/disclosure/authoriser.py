@@ -119,8 +119,9 @@ class Authoriser:
         shared: SharedLookups | None = None,
     ) -> Prediction:
         """Return those of a patient's records that the chain should allow."""
-        withheld = set[str]()
-        labeller = replace(self.labeller, upstream=self.labeller.upstream.noting(withheld)) if items else self.labeller
+        labeller, withheld = self.labeller, set[str]()
+        if items and labeller.upstream.traits.standing_notices:
+            labeller = replace(labeller, upstream=labeller.upstream.noting(withheld))
         prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose, shared))
         # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
         if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):

@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure.grants import NAME_MAX, Basis, Grant, GrantedR
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import StoreError
-from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.primitives.ids import Millis
 from p2pledger.vault.details_wire import RECORDS_MAX, AccessDetail, Action, Requestor, Result
 
 NOT_RECORDED = Fault(
@@ -131,14 +131,14 @@ class Trail:
         detail = self._detail(pid, change.action, (change.name[:NAME_MAX],))
         if change.is_deletion and not self.request.startswith("DELETE "):  # It is an entry of a transaction.
             detail = replace(detail, request=truncate(f"DELETE {change.name.partition('/_history/')[0]}"))
-        return replace(detail, id=Bytes16(change.id), result=change.result or result)
+        return replace(detail, id=change.id, result=change.result or result)
 
     def _detail(self, pid: bytes, action: Action, names: tuple[str, ...]) -> AccessDetail:
         assert self.origin is not None
         grants = [one for one in self.grants if one.pid == pid and one.is_logged_here]
         return AccessDetail(
-            id=Bytes16(secrets.token_bytes(16)),
-            pid=Bytes16(pid),
+            id=secrets.token_bytes(16),
+            pid=pid,
             time_ms=Millis(int(self.origin.now_s() * 1000)),
             action=action,
             result="done",
@@ -149,7 +149,7 @@ class Trail:
             search="",
             may_name_others=False,
             records=names,
-            access_ids=tuple(map(Bytes16, sorted({access for one in grants for access in one.access_ids}))),
+            access_ids=tuple(sorted({access for one in grants for access in one.access_ids})),
             is_journalled=any(one.basis is Basis.JOURNAL for one in grants),
         )
 

@@ -70,7 +70,7 @@ def values_at(value: Any, path: Sequence[str]) -> Iterator[Any]:
     for item in value if isinstance(value, list) else [value]:
         if not path and item is not None:
             yield item
-        elif isinstance(item, Mapping):
+        elif isinstance(item, (dict, Mapping)):  # The first test is much cheaper.
             yield from values_at(item.get(path[0]), path[1:])
 
 
