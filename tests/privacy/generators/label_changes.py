@@ -39,4 +39,7 @@ def _search(result: Record) -> steps.Ask:
 
 
 def _report(script: Script, result: Record) -> Record:
-    return script.builder.new("DiagnosticReport", script.state.chart(result.chart), "PSY", Link("result", result.name))
+    """Date a report by its result: a server that cannot search by `result` is searched only around that day."""
+    chart = script.state.chart(result.chart)
+    report = script.builder.new("DiagnosticReport", chart, "PSY", Link("result", result.name))
+    return replace(report, day=result.day or report.day)
