@@ -150,7 +150,8 @@ class UpstreamServer:
         if name == "family":
             return value in _at(resource, "name.family")
         if name == "date":
-            return any(one >= value.removeprefix("ge") for one in _at(resource, DATE_ELEMENTS[kind]))
+            day, dates = value[2:], _at(resource, DATE_ELEMENTS[kind])
+            return any({"ge": one >= day, "le": one[: len(day)] <= day}[value[:2]] for one in dates)
         if (kind, name) == ("DocumentReference", "location"):
             return value in _at(resource, "content.attachment.url")
         if name in _TOKENS:
