@@ -152,7 +152,11 @@ class Scenario:
         asked_s = time.monotonic()
         patient.succeed("consent", "revoke", patient.consent, "--yes")
         revoked_s = time.monotonic()
-        time.sleep(2 * REVOCATION_S_MAX)
+
+        def untried():
+            return [f"{one.name} is silent" for one in loads if len(one.attempts(revoked_s + REVOCATION_S_MAX)) < 3]
+
+        self.eventually("after the revocation", untried, pause_s=0.2)
         for load in loads:
             load.stop()
             last_s = max([asked_s, *(one.began_s for one in load.acknowledged())])
