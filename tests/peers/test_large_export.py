@@ -7,6 +7,7 @@ import trio
 
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.operations.export_files import FILE_PATIENTS
+from p2pledger.http.client import client
 from tests.peers.jpa_server import Server
 from tests.unit.gateway.place import observation, place_in
 from tests.unit.gateway.test_bulk_data import group, ids_in
@@ -43,4 +44,5 @@ async def test_a_large_group_export_has_every_record_once(hapi: Server, tmp_path
         assert status.status_code == 200, status.text
         manifest = status.json()
         assert manifest["error"] == []
-        assert await ids_in(place, manifest["output"]) == sorted(one["id"] for one in records)
+        async with client(600) as place.http:  # A download checks up to 2,000 records again at the server.
+            assert await ids_in(place, manifest["output"]) == sorted(one["id"] for one in records)

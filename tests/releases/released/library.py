@@ -13,10 +13,10 @@ import trio
 from p2pledger.client.joint_keys import audit_releases
 from p2pledger.health.catalogue import decode_event
 from p2pledger.health.topics import person_of, topics_of
+from p2pledger.network.feed_api import Cursor
 
 from p2pledger.client import Founding, Node, OrganisationWallet, open_ledger, parse_genesis
 from p2pledger.client.feed import open_feed
-from p2pledger.network.feed_api import Cursor
 from p2pledger.primitives.errors import InvalidInput, Rejected
 
 HOME = Path(sys.argv[1])

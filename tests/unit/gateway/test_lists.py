@@ -1,9 +1,9 @@
 """A search across patients shows what each of them allows, logs each, and costs one round to the chain."""
 
-from dataclasses import replace
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.search.references import short_searches
