@@ -29,7 +29,8 @@ suppress_warnings = ["toc.not_included"]  # READMEs beside the code are reached 
 
 def setup(app: Sphinx) -> None:
     """Register the hooks below."""
-    app.add_lexer("haproxy", TextLexer)  # Pygments has no lexer for it.
+    for language in ("csv", "haproxy"):  # Pygments has no lexers for these.
+        app.add_lexer(language, TextLexer)
     app.connect("source-read", _add_navigation)
     app.connect("build-finished", _add_start_page)
 
