@@ -1,6 +1,5 @@
 """A search across patients shows what each of them allows, logs each, and costs one round to the chain."""
 
-
 import pytest
 import trio
 from msgspec.structs import replace
