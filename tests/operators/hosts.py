@@ -43,14 +43,14 @@ class Host:
         self.machine = Machine(name, self._disk, address)
         self._install(account_id)
         self.path("/run/units").mkdir(parents=True)
-        self.path("/srv/root").mkdir(0o700, parents=True)
+        self.path("/srv/admin").mkdir(0o700, parents=True)
         self.path("/tmp").mkdir()
         self.path("/tmp").chmod(0o1777)
         with self.machine.entered():
             self._mount()
             self._shell = subprocess.Popen(
                 ["bash", "-O", "expand_aliases"],
-                cwd="/srv/root",  # Like /root, it is closed to the account p2pledger.
+                cwd="/srv/admin",  # Like root's home, it is closed to the account p2pledger.
                 env={"PATH": _PATH},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,

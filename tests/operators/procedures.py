@@ -133,7 +133,8 @@ def back_up_vault(operator, lose_vault, *, create, check_and_restore):
 def move(old, new, *, pack, unpack, delete):
     old.paste(pack)
     assert not old.host.services()
-    new.host.path("/srv/root/member.tar.gz").write_bytes(old.host.path("/srv/root/member.tar.gz").read_bytes())
+    archive = "/srv/admin/member.tar.gz"
+    new.host.path(archive).write_bytes(old.host.path(archive).read_bytes())
     for mounted in ("/mnt/backup", "/mnt/other-site"):
         old.host.path(mounted).rename(new.host.path(mounted))
     new.paste(unpack)

@@ -43,7 +43,7 @@ class Records:
 
     def _give_bob(self, *files):
         for file in files:
-            shutil.copy(self._desk.path(_DESK / file), self._laptop.path("/srv/root"))
+            shutil.copy(self._desk.path(_DESK / file), self._laptop.path("/srv/admin"))
 
     def store(self, name):
         """Ingest an Observation with this name as its value, and give Bob an index of all that are stored by now."""
