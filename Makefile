@@ -313,8 +313,8 @@ mutants: $(VENV)/.dev  ## every seeded defect is noticed, by its test and by sim
 mutants-changed: $(VENV)/.dev  ## plant the mutants whose patch, source file or test has changed, SINCE=main
 	$(PY) -m tests.mutants.run --jobs $(WORKERS) --cited --changed-since $(SINCE)
 
-mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test notices
-	$(PY) -m tests.mutation.run --jobs $(WORKERS)
+mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test notices; takes hours, and resumes if interrupted
+	$(PY) -m tests.mutation.run --jobs $(WORKERS) --journal build/mutation.jsonl
 
 model: $(VENV)/.model  ## TLC on every model of the consensus protocol (tests/model/README.md): half an hour, needs Java
 	$(PY) -m tests.model.run --workers $(WORKERS)

@@ -19,6 +19,6 @@ collects once, and forks for each mutant.
 
 The consent evaluator, judged by its independent reference alone:
 
-    CONSENT_CASES=4000 python -m tests.mutation.run health.evaluator \\
+    CONSENT_CASES=4000 python -m tests.mutation.run health.consent.evaluator \\
         --tests tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
 """

@@ -15,6 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TextIO
 
 import coverage
@@ -22,6 +23,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from tests.mutation import report
+from tests.mutation.journal import Journal, digest_of_tree
 from tests.mutation.mutants import PACKAGE, Mutant, modules, mutants_of
 from tests.mutation.planting import function_of, plant
 
@@ -51,12 +53,15 @@ class Campaign:
     mutants: list[Mutant]
     jobs: int
     out: TextIO
+    journal: Journal
     survived: list[Mutant] = field(default_factory=list)
     done: int = 0
     is_baseline_good: bool = False
     _items: dict[str, pytest.Item] = field(default_factory=dict)
     _cpu_s: dict[str, float] = field(default_factory=dict)
     _coverage: coverage.CoverageData | None = None
+    _reached: dict[Path, dict[int, list[str]]] = field(default_factory=dict)
+    """Which tests reach a line, for the file whose mutants are running."""
     _kills: Counter[tuple[str, str]] = field(default_factory=Counter)
     """How many mutants of a function a test has killed."""
 
@@ -92,18 +97,24 @@ class Campaign:
         return failed
 
     def _tests_of(self, mutant: Mutant) -> list[str]:
-        """Those that reach it; first whatever killed others of its function, then the fastest."""
+        """Those that reach it; first its last killer, then whatever killed others of its function, then the fastest."""
         assert self._coverage is not None
-        by_line = self._coverage.contexts_by_lineno(str(mutant.path))
+        if mutant.path not in self._reached:
+            self._reached = {mutant.path: self._coverage.contexts_by_lineno(str(mutant.path))}
+        by_line, last = self._reached[mutant.path], self.journal.killers.get(mutant.name)
         names = {name for line in mutant.lines for name in by_line.get(line, ()) if name in self._items}
-        return sorted(names, key=lambda name: (-self._kills[mutant.where, name], self._cpu_s[name], name))
+        return sorted(names, key=lambda name: (name != last, -self._kills[mutant.where, name], self._cpu_s[name], name))
 
     def _run_all(self) -> None:
         running: dict[int, Child] = {}
         for mutant in self.mutants:
+            if mutant.name in self.journal.survives:
+                self._count(mutant, self.journal.survives[mutant.name])
+                continue
             tests = self._tests_of(mutant)
             if not tests:
-                self._survives(mutant)
+                self.journal.add(mutant.name, survives=True)
+                self._count(mutant, survives=True)
                 continue
             if len(running) == self.jobs:
                 self._wait(running)
@@ -117,17 +128,20 @@ class Campaign:
     def _wait(self, running: dict[int, "Child"]) -> None:
         process, status = os.wait()
         child = running.pop(process)
-        with os.fdopen(child.killer) as killer:
-            self._kills[child.mutant.where, killer.read()] += 1
-        if os.waitstatus_to_exitcode(status) == 0:
-            self._survives(child.mutant)
-        else:
-            self.done += 1
+        with os.fdopen(child.killer) as pipe:
+            killer = pipe.read()
+        survives = os.waitstatus_to_exitcode(status) == 0
+        self._kills[child.mutant.where, killer] += 1
+        self.journal.add(child.mutant.name, survives, killer)
+        self._count(child.mutant, survives)
 
-    def _survives(self, mutant: Mutant) -> None:
+    def _count(self, mutant: Mutant, survives: bool) -> None:
         self.done += 1
-        self.survived.append(mutant)
-        print(f"{self.done}/{len(self.mutants)} survived {mutant.name}", file=self.out, flush=True)
+        if survives:
+            self.survived.append(mutant)
+            print(f"{self.done}/{len(self.mutants)} survived {mutant.name}", file=self.out, flush=True)
+        elif self.done % 100 == 0:
+            print(f"{self.done}/{len(self.mutants)} done", file=self.out, flush=True)
 
     def _fork(self, mutant: Mutant, tests: list[str]) -> "Child":
         limit_s = CPU_S + 5 * sum(self._cpu_s[name] for name in tests)
@@ -174,7 +188,7 @@ def _passes(item: pytest.Item) -> bool:
     return not any(each.failed for each in runtestprotocol(item, log=False, nextitem=None))
 
 
-def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO) -> Campaign:
+def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO, journal: Journal) -> Campaign:
     """Run the tests for every mutant; raises RuntimeError where they fail without any."""
     import hypothesis
 
@@ -186,7 +200,7 @@ def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO) -
         suppress_health_check=list(hypothesis.HealthCheck),
         phases=(hypothesis.Phase.explicit, hypothesis.Phase.generate),
     )
-    campaign = Campaign(mutants, jobs, out)
+    campaign = Campaign(mutants, jobs, out, journal)
     left_out = [f"--deselect={test}" for test in LEFT_OUT]
     pytest.main([*OPTIONS, *left_out, *tests], plugins=[campaign])
     if not campaign.is_baseline_good or campaign.done != len(mutants):
@@ -209,6 +223,7 @@ def main() -> int:
     parser.add_argument("--functions", nargs="+", default=[], metavar="NAME", help="only these functions")
     parser.add_argument("--tests", nargs="+", default=list(TESTS), metavar="TEST", help="what may notice a mutant")
     parser.add_argument("--jobs", type=int, default=1, help="mutants at a time")
+    parser.add_argument("--journal", type=Path, metavar="FILE", help="record the verdicts there, and resume from it")
     parser.add_argument("--list", action="store_true", help="print the names of the mutants and stop")
     arguments = parser.parse_args()
     mutants = list(chosen(arguments.modules, arguments.functions))
@@ -216,7 +231,9 @@ def main() -> int:
         print("\n".join(mutant.name for mutant in mutants))
         return 0
     out = os.fdopen(os.dup(2), "w")
-    campaign = run(mutants, tuple(arguments.tests), arguments.jobs, out)
+    tests = tuple(arguments.tests)
+    journal = Journal(arguments.journal, digest_of_tree(tests)) if arguments.journal else Journal()
+    campaign = run(mutants, tests, arguments.jobs, out, journal)
     print(report.table(mutants, campaign.survived))
     if arguments.tests != list(TESTS):
         return 0  # explanations are about all tests

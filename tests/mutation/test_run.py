@@ -15,15 +15,17 @@ def campaign(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
-def test_a_test_kills_what_it_notices_and_nothing_else() -> None:
+def test_a_test_kills_what_it_notices_and_nothing_else(tmp_path) -> None:
     """All mutants of `covers` but those that its tests cannot tell from it; a test of something else kills none."""
-    judged = ["health.consent.purposes", "--tests", "tests/unit/health/test_purposes.py"]
-    done = campaign(*judged)
+    journal = tmp_path / "journal"
+    judged = ["health.consent.purposes", "--journal", str(journal), "--tests"]
+    done = campaign(*judged, "tests/unit/health/test_purposes.py")
     assert done.returncode == 0, done.stdout + done.stderr
     total, killed, survived = _sums(done.stdout)
     assert killed > survived and total == killed + survived
-    done = campaign(*judged[:2], "tests/unit/health/test_purposes.py::test_the_table_is_the_shipped_terminology")
+    done = campaign(*judged, "tests/unit/health/test_purposes.py::test_the_table_is_the_shipped_terminology")
     assert _sums(done.stdout) == (total, 0, total)
+    assert len(journal.read_text().splitlines()) == 2 * total
 
 
 def _sums(table: str) -> tuple[int, int, int]:
