@@ -10,7 +10,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from tests.attack import Without
-from tests.mutation.mutants import Mutant
+from tests.mutation.mutants import Mutant, modules
 
 
 def function_of(mutant: Mutant) -> FunctionType:
@@ -31,6 +31,18 @@ def plain(found: Any) -> FunctionType:
     if not isinstance(found, FunctionType):
         raise LookupError(f"{found} is no function")
     return found
+
+
+def clear_caches() -> None:
+    """A result that an earlier test left in a cache would keep the mutant from running."""
+    for function in _cached_functions():
+        function.cache_clear()
+
+
+@functools.cache
+def _cached_functions() -> list[Any]:
+    loaded = [importlib.import_module(f"p2pledger.{module}") for module in modules()]
+    return [each for module in loaded for each in vars(module).values() if hasattr(each, "cache_clear")]
 
 
 def plant(mutant: Mutant) -> None:

@@ -25,16 +25,24 @@ from _pytest.runner import runtestprotocol
 from tests.mutation import report
 from tests.mutation.journal import Journal, digest_of_tree
 from tests.mutation.mutants import PACKAGE, Mutant, modules, mutants_of
-from tests.mutation.planting import function_of, plant
+from tests.mutation.planting import clear_caches, function_of, plant
 
 TESTS = (
     "tests/unit/consensus",
     "tests/scenarios",
     "tests/unit/health",
-    "tests/unit/wallet/test_consents.py",
-    "tests/unit/client/test_receipts.py",
+    "tests/unit/audit",
+    "tests/unit/client",
+    "tests/unit/contracts",
+    "tests/unit/medicines",
+    "tests/unit/trials",
+    "tests/unit/vitals",
+    "tests/unit/wallet",
+    "tests/rules",
+    "tests/vectors",
 )
 LEFT_OUT = (
+    "tests/rules/test_adoption.py",
     "tests/scenarios/test_privacy.py",
     "tests/scenarios/test_recovery.py::test_a_node_that_was_away_catches_up_and_votes_again",
 )
@@ -185,6 +193,7 @@ def _status(mutant: Mutant, items: list[pytest.Item], limit_s: float, killer: in
 
 
 def _passes(item: pytest.Item) -> bool:
+    clear_caches()
     return not any(each.failed for each in runtestprotocol(item, log=False, nextitem=None))
 
 
@@ -202,7 +211,7 @@ def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO, j
     )
     campaign = Campaign(mutants, jobs, out, journal)
     left_out = [f"--deselect={test}" for test in LEFT_OUT]
-    pytest.main([*OPTIONS, *left_out, *tests], plugins=[campaign])
+    pytest.main([*OPTIONS, "-m", "not (process or system or extended or long)", *left_out, *tests], plugins=[campaign])
     if not campaign.is_baseline_good or campaign.done != len(mutants):
         raise RuntimeError("the tests must pass before they can judge mutants")
     return campaign
