@@ -158,6 +158,23 @@ def test_a_seal_and_a_later_item_of_the_group_wait_for_an_append_under_way(postg
     assert [item.value for item in queue.peek()] == [b"first", b"second"]
 
 
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_a_lone_item_gets_its_id_and_checks_its_lease_only_after_its_wait(postgres, on_server, is_sealed):
+    """A lone item has a statement of its own. It must not lock the lease while it waits, or the seal would deadlock."""
+    store = Store(on_server, KEYS)
+    queue = store.queue("details")
+    queue.open([b"lease"])
+    with ThreadPoolExecutor(1) as threads:
+        with store.transaction() as rows:
+            rows.queue("details").append([b"first"], b"ann")
+            lone = threads.submit(queue.append_batches, [Batch([NewItem(b"lone", b"ann")], [b"lease"])])
+            wait_until(lambda: postgres.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), "the lone item to wait")
+            rows.queue("details").append([b"second"], b"ann")
+            rows.queue("details").seal([b"lease"] if is_sealed else [])
+        assert lone.result() == [not is_sealed]
+    assert [item.value for item in queue.peek()] == [b"first", b"second", *([] if is_sealed else [b"lone"])]
+
+
 def test_a_store_outlasts_a_restart_a_silent_standby_and_a_failover_from_a_frozen_primary(tmp_path):
     with PostgresServer.create() as primary:
         location = Location(tmp_path / "own.db", primary.new_store())
