@@ -182,29 +182,36 @@ class VaultReader:
     ) -> AsyncGenerator[str, None]:
         """Yield the patients in whose charts to look for a record of one of these types, which its id does not tell.
 
+        Charts from different servers can use the same id, so the chart in which the reader has last met it comes first.
+        A file does not say whose it is, so another patient's must not stand in for one that this chart lacks or hides.
+
         A guess must not write to a patient's log, so a chart that is not open here is yielded only if its custodian
         lists the record. Raises NO_STORE at the end if the database might have known more.
         """
         if query.caller.patient is not None or "Patient" in kinds:
             yield query.caller.patient or identifier
             return
-        if listing := [x for kind in kinds for x in self.sessions.patients_with(requester, kind, identifier)]:
-            for patient in dict.fromkeys(listing):
-                yield patient
-            return
 
         async def listed(custodian: CustodianClient, pid: bytes) -> list[bool]:
             records = await self.sessions.listed(requester, custodian, pid)
             return [one.resource_type in kinds and one.resource_id == identifier for one in records]
 
-        opened, met, recent, outage = self.sessions.open_patients(requester, query.now_ms), None, [], None
+        async def may_open(patient: str) -> bool:
+            return patient in opened or any((await self._ask_vaults(query, requester, patient, listed))[0])
+
+        listing = [x for kind in kinds for x in self.sessions.patients_with(requester, kind, identifier)]
+        opened = listing or self.sessions.open_patients(requester, query.now_ms)
+        met, recent, outage = None, [], None
         try:
             met = await self.locator.find(query, f"{kinds[0]}/{identifier}")
-            recent = await self.locator.recent_charts(query, requester.purpose)
+            recent = [] if listing else await self.locator.recent_charts(query, requester.purpose)
         except RequestError as failure:
-            outage = failure
-        for patient in dict.fromkeys([*([met.patient] if met else []), *opened, *recent]):
-            if patient in opened or any((await self._ask_vaults(query, requester, patient, listed))[0]):
+            outage = None if listing else failure
+        if met is not None and await may_open(met.patient):
+            yield met.patient
+        others = await self.duplicates(query, met.patient) if met and "Binary" in kinds else [*opened, *recent]
+        for patient in dict.fromkeys(others):
+            if (met is None or patient != met.patient) and await may_open(patient):
                 yield patient
         if outage is not None:
             raise outage
