@@ -9,6 +9,7 @@ import json
 import shlex
 import socket
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,16 @@ def require_library() -> None:
         import asyncssh  # noqa: F401
     except ImportError as error:
         raise ConfigError("SSH hosts need the package asyncssh; run `make remote`") from error
+
+
+def _public_key(identity: str) -> bytes | None:
+    """Return the public key of a private key's file, or None if it cannot be read without the passphrase."""
+    import asyncssh
+
+    for path in (identity, f"{identity}.pub"):
+        with suppress(OSError, asyncssh.KeyImportError):
+            return asyncssh.read_public_key(path).public_data
+    return None
 
 
 class SshSession:
@@ -69,7 +80,11 @@ class SshSession:
         finally:
             self._local.close()
 
-    async def _run(self) -> None:
+    async def _connect(self) -> Any:
+        """Log in with the host's `identity`, or else with any key in the SSH agent.
+
+        AsyncSSH offers all of the agent's keys first, and a server hangs up after a few wrong ones.
+        """
         import asyncssh
 
         user, name, port = self._host.login
@@ -77,7 +92,8 @@ class SshSession:
         if self._host.identity:
             given["client_keys"] = [self._host.identity]
             given["ignore_encrypted"] = True  # If the key has a passphrase, the SSH agent signs with it.
-        async with asyncssh.connect(
+        connect = partial(
+            asyncssh.connect,
             name,
             known_hosts=self._host.known_hosts,
             agent_forwarding=False,
@@ -86,12 +102,19 @@ class SshSession:
             keepalive_interval=15,
             keepalive_count_max=4,
             **{key: value for key, value in given.items() if value},
-        ) as connection:
-            self.hostname = connection.get_extra_info("host") or name
+        )
+        if self._host.identity and (public := _public_key(self._host.identity)):
+            with suppress(asyncssh.PermissionDenied):
+                return await connect(agent_identities=[public])
+        return await connect()
+
+    async def _run(self) -> None:
+        async with await self._connect() as connection:
+            self.hostname = connection.get_extra_info("host") or self.hostname
             source = Path(__file__).with_name("bootstrap.py").read_bytes()
             loader = f"import sys; exec(sys.stdin.buffer.read({len(source)}))"
             command = shlex.join([self._host.python, "-c", loader])
-            process: asyncssh.SSHClientProcess[bytes] = await connection.create_process(command, encoding=None)
+            process = await connection.create_process(command, encoding=None)
             with suppress(BrokenPipeError):  # The command has already exited; its status and stderr say why.
                 process.stdin.write(source + self._settings() + self._archive)
             await self._carry(process)

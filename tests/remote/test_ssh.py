@@ -162,7 +162,10 @@ def logs_in_through_the_ssh_agent_if_the_key_has_a_passphrase(lab: Lab) -> None:
     os.environ["SSH_AUTH_SOCK"] = str(address)
     subprocess.Popen(["ssh-agent", "-D", "-a", address], stdout=subprocess.DEVNULL)
     until(address.exists, "the SSH agent")
-    subprocess.run(["ssh-add", "-q", identity], check=True)
+    others = [lab.folder / f"other-{number}" for number in range(7)]  # sshd hangs up after six wrong keys.
+    for other in others:
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", other], check=True)
+    subprocess.run(["ssh-add", "-q", *others, identity], check=True)
     subprocess.run(["ssh-keygen", "-q", "-p", "-P", "", "-N", "a passphrase", "-f", identity], check=True)
     hosts = lab.hosts_file(python="python9")  # The host's own complaint shows that its shell was reached.
     assert lab.run(LONG, hosts).wait() == 1
