@@ -10,7 +10,7 @@ import msgspec
 from bench.baselines.released import RELEASE, RIVAL_RELEASE
 from bench.floor import Floor, mean_floor
 from bench.scenario import COMETBFT_TUNINGS, Baseline
-from bench.series import Figure, counterparts, group, latency_ms, network_of, total_cpu_us_per_tx
+from bench.series import Figure, counterparts, group, latency_ms, network_of, rss_max_bytes, total_cpu_us_per_tx
 from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of
 
@@ -237,11 +237,12 @@ def _cometbft(points: Points, workload: str = "minimal") -> list[PointResult]:
 
 
 def _by_cometbft(
-    choose: Callable[[Points], PointResult | None], figure: Figure, best: Callable[[list[float]], float]
+    choose: Callable[[Points], PointResult | None], figure: Figure, best: Callable[[list[float]], float], tuned: str
 ) -> Callable[[Points], float | None]:
     """Divide the figure of our chosen point by that of CometBFT's better configuration at the same load.
 
-    Every configuration that ran must have had that load, or we might be compared only with the weaker one.
+    The configuration that is `tuned` for this figure and every other one that ran must have had that load, or we might
+    be compared only with the weaker one.
     """
 
     def compared(points: Points) -> float | None:
@@ -250,7 +251,7 @@ def _by_cometbft(
             return None
         ran = _cometbft(points, ours.workload)
         theirs = {one.stage: value for one in counterparts(ours, ran) if (value := figure(one)) is not None}
-        is_complete = theirs and theirs.keys() == {one.stage for one in ran}
+        is_complete = theirs.get(tuned) and theirs.keys() == {one.stage for one in ran}
         return ratio(figure(ours), best(list(theirs.values()))) if is_complete else None
 
     return compared
@@ -269,6 +270,8 @@ def _with_many_senders(points: Points) -> PointResult | None:
 
 def _best_by_cometbft(points: Points) -> float | None:
     """Divide the highest throughputs of both systems, each at the number in flight that suits it best."""
+    if not any(one.stage == "cometbft" and one.throughput for one in _cometbft(points)):
+        return None
     ours = [one for one in points if (one.n, one.workload) == (N, "minimal") and is_plain(one)]
     highest = [
         max((one.throughput for one in side if (one.loop, one.operations) == ("closed", 1)), default=None)
@@ -287,10 +290,6 @@ def _ratios_by_third_release(points: Points, figure: Figure) -> list[float]:
 def _health_by_third_release(points: Points) -> float | None:
     health = [one for one in points if (one.n, one.workload, one.loop) == (N, "health", "closed")]
     return next(iter(_ratios_by_third_release(health, _throughput)), None)
-
-
-def _rss_max_bytes(point: PointResult) -> float | None:
-    return max((one.rss_max_bytes for one in point.validators if one), default=None)
 
 
 def _baseline(points: Points, name: str) -> PointResult | None:
@@ -358,12 +357,12 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "catch_up": _catch_up,
     "crashed_backup": _crashed_backup,
     "primary_gap_s": _primary_gap,
-    "by_cometbft": _by_cometbft(peak, _throughput, max),
+    "by_cometbft": _by_cometbft(peak, _throughput, max, "cometbft"),
     "best_by_cometbft": _best_by_cometbft,
-    "senders_by_cometbft": _by_cometbft(_with_many_senders, _throughput, max),
-    "cpu_by_cometbft": _by_cometbft(peak, _tx_per_cpu_s, max),
-    "p50_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p50_s"), min),
-    "p99_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p99_s"), min),
+    "senders_by_cometbft": _by_cometbft(_with_many_senders, _throughput, max, "cometbft"),
+    "cpu_by_cometbft": _by_cometbft(peak, _tx_per_cpu_s, max, "cometbft"),
+    "p50_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p50_s"), min, "cometbft-latency"),
+    "p99_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p99_s"), min, "cometbft-latency"),
     "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),
     "p50_python_by_release": _only(_p50_by_release, is_native=False),
     "cpu_by_release": _by_release("cpu_us_per_tx"),
@@ -374,7 +373,7 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
         _mean(_grown(points, LATE), "written_bytes_per_tx"), RELEASED_GROWN_BYTES
     ),
     "health_by_third_release": _health_by_third_release,
-    "rss_by_third_release": lambda points: max(_ratios_by_third_release(points, _rss_max_bytes), default=None),
+    "rss_by_third_release": lambda points: max(_ratios_by_third_release(points, rss_max_bytes), default=None),
     "by_pysyncobj": _by_baseline("pysyncobj"),
     "by_etcd": _by_baseline("etcd"),
 }

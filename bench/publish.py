@@ -6,6 +6,7 @@ from pathlib import Path
 
 from bench import tables
 from bench.goals import judge_all
+from bench.report import notes
 from bench.run import ENVIRONMENT, Results, load_results
 from p2pledger.primitives.errors import InvalidInput
 
@@ -49,7 +50,6 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
     """Return the Markdown that goes between the markers."""
     state = "" if environment.get("commit_is_clean") else ", with changes that were not committed"
     machine = "; ".join(f"{name} {_shown(environment[name])}" for name in ENVIRONMENT_SHOWN if name in environment)
-    notes = [f"- failed: {text}" for text in results.failed] + [f"- skipped: {text}" for text in results.missing]
     scale = environment.get("time_scale", 1)
     scaled = "" if scale == 1 else f" --time-scale {scale}"
     switch = "P2PLEDGER_NATIVE=off " if environment.get("native_code") is False else ""
@@ -57,7 +57,7 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
     blocks = (
         f"    {switch}python -m bench run {results.scenario} --seed {environment['seed']}{scaled}",
         f"Started {environment['started']} at commit `{str(environment['commit'])[:12]}`{state}, on: {machine}.",
-        "\n".join(notes),
+        notes(results),
         tables.markdown(tables.goals([one for one in judge_all(results.points) if one.value is not None])),
         tables.markdown(side_by_side) if side_by_side[1] else "",
         tables.markdown(tables.systems(results.points)) if any(not one.n for one in results.points) else "",

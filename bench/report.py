@@ -44,18 +44,19 @@ def write_report(folder: Path) -> Path:
     }
     title = f"# {results.title or results.scenario}"
     head = [f"{title} (simulated)", f"**{SIMULATED}**"] if is_simulated else [title]
-    parts = [*head, _notes(results), *(f"## {name}\n\n{text.rstrip()}" for name, text in sections.items() if text)]
+    parts = [*head, notes(results), *(f"## {name}\n\n{text.rstrip()}" for name, text in sections.items() if text)]
     path = folder / "report.md"
     path.write_text("\n\n".join(filter(None, parts)) + "\n")
     return path
 
 
-def _notes(results: Results) -> str:
+def notes(results: Results) -> str:
+    """Return, as Markdown, everything that a reader must know before trusting the figures."""
     points = results.points
     parts = [] if results.is_complete else ["**This run is incomplete. The report shows what it did measure.**\n"]
     parts += [f"- failed: {text}" for text in results.failed]
     parts += [f"- skipped: {text}" for text in results.missing]
-    parts += dict.fromkeys(f"- {one.name}: {one.caveat}" for one in points if one.caveat)
+    parts += dict.fromkeys(f"- {one.stage}: {one.caveat}" for one in points if one.caveat)
     dry = dict.fromkeys(one.name for one in points if one.ran_dry)
     if dry:
         shorter = "so the window is shorter, and includes the warm-up if that used nearly all of them"

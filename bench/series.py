@@ -38,6 +38,11 @@ def total_cpu_us_per_tx(point: PointResult) -> float | None:
     return servers + (point.clients_us_per_tx or 0.0) if servers else None
 
 
+def rss_max_bytes(point: PointResult) -> float | None:
+    """Return the peak resident memory of the largest validator."""
+    return max((one.rss_max_bytes for one in point.validators if one), default=None)
+
+
 FIGURES: dict[str, Figure] = {
     "throughput_tps": lambda point: point.throughput,
     "operations_per_s": lambda point: point.operations_per_s,

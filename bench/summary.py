@@ -22,6 +22,8 @@ WARM_SHARE_LEAST = 0.25
 """If a closed loop runs out of transactions, the warm-up is excluded only if at least this share was sent after it."""
 KEPT_UP_SHARE = 0.8
 """An open loop that completes a smaller share of what it sends has not reached a steady state."""
+IN_FLIGHT_SHARE = 0.8
+"""A closed loop that keeps a smaller share of its number in flight did not put that load on the system."""
 
 
 class Latency(msgspec.Struct, frozen=True):
@@ -174,6 +176,11 @@ def doubt_about(point: PointResult) -> str:
             f"sent {point.send_rate:,.0f} tx/s, but completed only {point.throughput:,.0f} tx/s; either the load is "
             "above the peak, or `warm_up_s` is shorter than the latency"
         )
+    if point.in_flight and point.mean_in_flight and point.mean_in_flight < IN_FLIGHT_SHARE * point.in_flight:
+        return (
+            f"only {point.mean_in_flight:,.0f} of {point.in_flight:,} transactions were really in flight; either the "
+            "nodes replied `busy`, or `warm_up_s` is too short for the loop to fill"
+        )
     return ""
 
 
@@ -271,12 +278,20 @@ def client_figures(
         "operations_per_s": sum(operations.get(row.number, 1) for row in done) / window.length_s,
         "latency": latency_of([row.done_s - began(row, is_open) for row in good]),
         "proof_latency": latency_of([row.proven_s - began(row, is_open) for row in good if row.proven_s != NEVER]),
-        "mean_in_flight": sum(row.done_s - row.sent_s for row in done) / window.length_s,
+        "mean_in_flight": sum(_in_flight_s(row, window) for row in rows) / window.length_s,
         "by_kind": dict(Counter(row.kind for row in done)),
         "timeline": per_second([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),
         "longest_gap_s": longest_gap([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),
         "latency_timeline": _latency_by_second(good, window, is_open),
     }
+
+
+def _in_flight_s(row: Row, window: Window) -> float:
+    """Return for how much of the window a transaction had been sent and not answered."""
+    if row.sent_s == NEVER:
+        return 0.0
+    end_s = window.end_s if row.done_s == NEVER else min(row.done_s, window.end_s)
+    return max(0.0, end_s - max(row.sent_s, window.start_s))
 
 
 def clients_us_per_tx(reports: Sequence[ClientReport], rows: Sequence[Row]) -> float | None:

@@ -13,6 +13,7 @@ from bench.series import (
     group,
     latency_ms,
     load_of,
+    rss_max_bytes,
     series_of,
     total_cpu_us_per_tx,
 )
@@ -179,7 +180,7 @@ def side_by_side(points: Sequence[PointResult]) -> Table:
 
     Each cell is the median over the rounds, with its range. A ratio is first taken within each round.
     """
-    figures = FIGURES["throughput_tps"], latency_ms("p50_s"), latency_ms("p99_s"), _mean_in_flight
+    figures = FIGURES["throughput_tps"], latency_ms("p50_s"), latency_ms("p99_s"), _mean_in_flight, _rss_max_mib
     ours = series_of(one for one in points if one.n and not one.release)
     rows: list[tuple[str, ...]] = []
     for series in (one for stage in group(ours, lambda one: one.first.stage) for one in sorted(stage, key=offered)):
@@ -205,16 +206,18 @@ def side_by_side(points: Sequence[PointResult]) -> Table:
         "p50 ms",
         "p99 ms",
         "really in flight",
+        "peak RSS MiB",
         "our tx/s ÷ theirs",
         "our p50 ÷ theirs",
     ), rows
 
 
 def _mean_in_flight(point: PointResult) -> float | None:
-    """Return the measured number in flight. Releases do not record it, but it follows from their latency."""
-    if point.mean_in_flight is None and point.latency is not None:
-        return point.throughput * point.latency.avg_s
     return point.mean_in_flight
+
+
+def _rss_max_mib(point: PointResult) -> float | None:
+    return ratio(rss_max_bytes(point), 1024**2)
 
 
 def _range(values: Sequence[float], digits: int = 0) -> str:

@@ -19,7 +19,7 @@ import trio
 
 from bench.baselines.links import PeerLinks, peer_links
 from bench.baselines.loading import Loading
-from bench.baselines.released import run_release, run_stage
+from bench.baselines.released import prepare_rival, run_release, run_stage
 from bench.baselines.servers import Servers, cometbft, etcd, postgres
 from bench.baselines.transactions import SignedTransactions
 from bench.progress import ProgressDisplay
@@ -36,6 +36,7 @@ IN_FLIGHT_FACTORS = {"cometbft": 3}
 their node's turn, so it takes more of them to reach it. A stage's `compare_with` has no such factor.
 """
 COMETBFT = Path(__file__).with_name("cometbft")
+COMETBFT_PROGRAM = Path("build/bench/cometbft").absolute()
 INSTALL = {
     "cometbft": "https://go.dev/dl, 1.21 or newer",
     "etcd": "apt-get install etcd-server",
@@ -60,20 +61,18 @@ def _require_module(name: str) -> None:
         raise Unavailable(f"the Python package {name} is not installed: {INSTALL[name]}")
 
 
-async def _cometbft_program(show: ProgressDisplay) -> str:
+async def _build_cometbft(show: ProgressDisplay) -> None:
     """Build the CometBFT program next to this file, using Go's build cache. Raise Unavailable if that fails."""
     compiler = shutil.which("go")
     if compiler is None:
         raise Unavailable(f"go is not installed: {INSTALL['cometbft']}")
-    program = Path("build/bench/cometbft").absolute()
-    if not program.exists():
+    if not COMETBFT_PROGRAM.exists():
         show.step("building CometBFT, which takes a few minutes the first time")
-    command = [compiler, "build", "-o", str(program), "."]
+    command = [compiler, "build", "-o", str(COMETBFT_PROGRAM), "."]
     built = await trio.run_process(command, cwd=COMETBFT, capture_stderr=True, check=False)
     if built.returncode:
         reason = built.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise Unavailable(f"go build exited with status {built.returncode}: {reason}")
-    return str(program)
 
 
 def free_ports(count: int) -> list[int]:
@@ -126,6 +125,7 @@ async def run_baseline(
             case "release":
                 points += await run_release(scenario, folder, missing, show)
             case "cometbft" | "cometbft-latency":
+                await _build_cometbft(show)
                 for n in scenario.baseline_n:
                     size = None if scenario.baseline_n == (VALIDATORS,) else n
                     first = next((one.stage for one in earlier if one.stage in COMETBFT_TUNINGS), None)
@@ -146,14 +146,21 @@ async def run_rival(
     show: ProgressDisplay,
     earlier: Sequence[PointResult],
 ) -> None:
-    """Run a stage's points on n validators of another system. The last arguments are as for `run_baseline`."""
+    """Run a stage's points on n validators of another system. The last arguments are as for `run_baseline`.
+
+    A system that cannot be built is `missing`. If it fails after that, raise Unavailable.
+    """
     folder.mkdir(parents=True)
-    with _skipping(name, missing, show):
-        if name == "release-0.3.0":
-            points += await run_stage(stage, n, signed.seed, floor_s, folder, show)
-            return
-        async with _cometbft(name, stage, n, None if stage.n == (VALIDATORS,) else n, signed, folder, show) as loading:
-            await loading.run(points, earlier)
+    try:
+        await (_build_cometbft(show) if name in COMETBFT_TUNINGS else prepare_rival(folder, show))
+    except Unavailable as error:
+        _skip(name, error, missing, show)
+        return
+    if name not in COMETBFT_TUNINGS:
+        points += await run_stage(stage, n, signed.seed, floor_s, folder, show)
+        return
+    async with _cometbft(name, stage, n, None if stage.n == (VALIDATORS,) else n, signed, folder, show) as loading:
+        await loading.run(points, earlier)
 
 
 @contextmanager
@@ -161,16 +168,20 @@ def _skipping(name: str, missing: list[str], show: ProgressDisplay) -> Iterator[
     try:
         yield
     except Unavailable as error:
-        show.step(f"{name}: skipped: {error}")
-        missing.append(f"{name}: {error}")
+        _skip(name, error, missing, show)
+
+
+def _skip(name: str, error: Unavailable, missing: list[str], show: ProgressDisplay) -> None:
+    show.step(f"{name}: skipped: {error}")
+    missing.append(f"{name}: {error}")
 
 
 @asynccontextmanager
 async def _cometbft(
     name: str, stage: Stage, n: int, size: int | None, signed: SignedTransactions, folder: Path, show: ProgressDisplay
 ) -> AsyncIterator[Loading]:
-    """Start n validators of CometBFT on a new chain."""
-    program = (await _cometbft_program(show), "-tuning", COMETBFT_TUNINGS[name])
+    """Start n validators of CometBFT on a new chain. Call `_build_cometbft` first."""
+    program = (str(COMETBFT_PROGRAM), "-tuning", COMETBFT_TUNINGS[name])
     async with cometbft(program, folder, free_ports(3 * n), stage.wan, signed.seed) as servers:
         command = (*program, "client", str(folder), *servers.endpoints)
         yield Loading(name, stage, folder, show, signed, servers, [command] * stage.clients, size)

@@ -1,19 +1,24 @@
 """Benchmark an earlier p2pledger release in the same run, using that release's own source and benchmark from git."""
 
+import gzip
+import json
 import os
 import shutil
 import sys
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from itertools import islice
 from pathlib import Path
 
 import msgspec
 import trio
 
 from bench.environment import has_native_code
+from bench.load_plan import Row
 from bench.progress import ProgressDisplay
-from bench.scenario import Scenario, Stage
-from bench.summary import PointResult
+from bench.scenario import Point, Scenario, Stage
+from bench.stats import ratio
+from bench.summary import PointResult, client_figures, window_of
 from p2pledger.primitives.errors import Unavailable
 
 RELEASE, COMMIT = "0.1.0", "199cfdd"
@@ -23,25 +28,8 @@ RIVAL_RELEASE, RIVAL_COMMIT = "0.3.0", "7b31eeec"
 CHECKOUT = Path(__file__).parents[2]
 _LOAD_PROCESS = "bench/client.py"
 """Release 0.3.0 gets our version of this file, so that its closed loops start as gently as ours."""
-_LIST_FALLBACKS = """
-from p2pledger.primitives import native
-
-def noting(reference, name, *sample, choose=native.native_or):
-    chosen = choose(reference, name, *sample)
-    if chosen is reference:
-        print(name)
-    return chosen
-
-native.native_or = noting
-import p2pledger.node.node
-from p2pledger.primitives import signatures
-from p2pledger.state import tree
-
-for name, module in (("judged", signatures), ("InnerNodes", tree)):
-    if module._native_code() is None:
-        print(name)
-"""
-"""A script that makes a release print the functions that it cannot take from the installed Rust extension."""
+_RIVAL_EXTENSION = CHECKOUT / "build" / "bench" / f"native-{RIVAL_COMMIT}"
+"""Where the Rust extension of release 0.3.0 is kept once it has been built."""
 
 
 async def run_release(scenario: Scenario, folder: Path, missing: list[str], show: ProgressDisplay) -> list[PointResult]:
@@ -60,24 +48,68 @@ async def run_release(scenario: Scenario, folder: Path, missing: list[str], show
     return await _measure(RELEASE, plan, stages)
 
 
+async def prepare_rival(folder: Path, show: ProgressDisplay) -> None:
+    """Put release 0.3.0 into a folder, with its own Rust extension if we use ours. Raise Unavailable."""
+    await unpack(folder, RIVAL_RELEASE, RIVAL_COMMIT)
+    shutil.copyfile(CHECKOUT / _LOAD_PROCESS, folder / _LOAD_PROCESS)
+    if has_native_code():
+        if not _RIVAL_EXTENSION.exists():
+            show.step(f"building the Rust extension of release {RIVAL_RELEASE}, which takes a minute the first time")
+            await _build_extension(folder)
+        shutil.copytree(_RIVAL_EXTENSION, folder, dirs_exist_ok=True)  # It is found before the installed one.
+
+
+async def _build_extension(folder: Path) -> None:
+    """Build the release's extension as `make native` builds ours. Raise Unavailable."""
+    await _extract(folder, RIVAL_RELEASE, RIVAL_COMMIT, "native")
+    fresh = _RIVAL_EXTENSION.with_suffix(".new")
+    shutil.rmtree(fresh, ignore_errors=True)
+    install = ["install", "--quiet", "--no-build-isolation", "--no-deps", "--target", str(fresh), "./native"]
+    environment = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])}
+    done = await trio.run_process(
+        [sys.executable, "-m", "pip", *install], cwd=folder, env=environment, capture_stderr=True, check=False
+    )
+    if done.returncode:
+        raise Unavailable(
+            "its Rust extension cannot be built; check that `make native` works, or compare both with "
+            f"P2PLEDGER_NATIVE=off: {done.stderr.decode(errors='replace')[-500:]}"
+        )
+    fresh.rename(_RIVAL_EXTENSION)
+
+
 async def run_stage(
     stage: Stage, n: int, seed: int, floor_s: float, folder: Path, show: ProgressDisplay
 ) -> list[PointResult]:
-    """Measure a stage on n validators of release 0.3.0. Raise Unavailable if the commit is missing or the run fails."""
-    await unpack(folder, RIVAL_RELEASE, RIVAL_COMMIT)
-    if has_native_code() and (names := (await _python(RIVAL_RELEASE, folder, "-c", _LIST_FALLBACKS)).split()):
-        raise Unavailable(
-            f"release {RIVAL_RELEASE} would be slowed down, because the installed Rust extension lacks or has changed "
-            f"{', '.join(names)}; run `make native`, or compare both with P2PLEDGER_NATIVE=off"
-        )
-    shutil.copyfile(CHECKOUT / _LOAD_PROCESS, folder / _LOAD_PROCESS)
+    """Measure a stage on n validators of the release that `prepare_rival` put into a folder. Raise Unavailable."""
     plan = folder / "plan.json"
     plan.write_bytes(stage_plan(stage, n, seed, floor_s))
-    show.step(f"release {RIVAL_RELEASE}: the stage {stage.name}, measured by the release's own benchmark")
-    points = await _measure(RIVAL_RELEASE, plan, {stage.name: stage})
-    for one in points:
+    show.step(f"release {RIVAL_RELEASE}: the stage {stage.name}, run by the release's own benchmark")
+    results = []
+    for point, found in zip(stage.points, await _measure(RIVAL_RELEASE, plan, {stage.name: stage}), strict=True):
+        one = with_our_window(found, point, _raw_rows(folder / "out" / "raw" / f"{stage.name}-n{n}-{point.name}"))
         show.step(f"  {one.name}: {one.throughput:,.0f} tx/s, {one.succ} done, {one.fail} failed")
-    return points
+        results.append(one)
+    return results
+
+
+def with_our_window(result: PointResult, point: Point, rows: Sequence[Row]) -> PointResult:
+    """Compute the clients' figures of a release as we compute ours.
+
+    The release measures a closed loop in a fixed window, and omits the wait in the client from its latency. If the loop
+    ran out of transactions, only the release knows where the window ends, so its figures stay.
+    """
+    if result.ran_dry:
+        return result
+    window, _ = window_of(point, (), rows)
+    figures = client_figures(rows, window, point.loop == "open", {})
+    per_transaction = ratio(result.operations_per_s, result.throughput) or 0.0
+    result = msgspec.structs.replace(result, **figures)
+    return msgspec.structs.replace(result, operations_per_s=per_transaction * result.throughput)
+
+
+def _raw_rows(stem: Path) -> list[Row]:
+    with gzip.open(f"{stem}.jsonl.gz", "rt") as file:
+        return [Row(*json.loads(line)) for line in islice(file, 1, None)]  # The first line names the columns.
 
 
 def stage_plan(stage: Stage, n: int, seed: int, floor_s: float) -> bytes:
@@ -91,25 +123,19 @@ def stage_plan(stage: Stage, n: int, seed: int, floor_s: float) -> bytes:
 async def _measure(release: str, plan: Path, stages: Mapping[str, Stage]) -> list[PointResult]:
     """Run a scenario file with the release that was unpacked beside it."""
     out = plan.with_name("out")
-    await _python(release, plan.parent, "-m", "bench", "run", str(plan), "--out", str(out))
-    points = msgspec.json.decode((out / "results.json").read_bytes(), type=_Results).points
-    return [
-        msgspec.structs.replace(one, stage=f"{release} {one.stage}", release=release, wan=stages[one.stage].wan)
-        for one in points
-    ]
-
-
-async def _python(release: str, folder: Path, *arguments: str) -> str:
-    """Run Python with the release that was unpacked in a folder, and return its output. Raise Unavailable."""
-    command = [sys.executable, *arguments]
+    command = [sys.executable, "-m", "bench", "run", str(plan), "--out", str(out)]
     done = await trio.run_process(
-        command, cwd=folder, env=_environment(folder), capture_stdout=True, capture_stderr=True, check=False
+        command, cwd=plan.parent, env=_environment(plan.parent), capture_stdout=True, capture_stderr=True, check=False
     )
     if done.returncode:
         raise Unavailable(
             f"the {release} benchmark exited with status {done.returncode}: {done.stderr.decode()[-500:]}"
         )
-    return done.stdout.decode()
+    points = msgspec.json.decode((out / "results.json").read_bytes(), type=_Results).points
+    return [
+        msgspec.structs.replace(one, stage=f"{release} {one.stage}", release=release, wan=stages[one.stage].wan)
+        for one in points
+    ]
 
 
 def plan_for(scenario: Scenario) -> str:
@@ -124,8 +150,12 @@ class _Results(msgspec.Struct):
 
 async def unpack(folder: Path, release: str, commit: str) -> None:
     """Put a release's source and benchmarks into a folder. Raise Unavailable."""
+    await _extract(folder, release, commit, "p2pledger", "bench")
+
+
+async def _extract(folder: Path, release: str, commit: str, *paths: str) -> None:
     archive = folder / "release.tar"
-    command = ["git", "archive", "--output", str(archive), commit, "p2pledger", "bench"]
+    command = ["git", "archive", "--output", str(archive), commit, *paths]
     try:
         done = await trio.run_process(command, cwd=CHECKOUT, capture_stderr=True, check=False)
     except OSError as error:

@@ -118,6 +118,14 @@ def test_peaks_are_compared_only_at_equal_numbers_in_flight() -> None:
     assert "B1" not in values(*ours, quick, more), "only the weaker configuration had as many in flight"
 
 
+def test_a_failure_of_the_stronger_cometbft_leaves_the_goal_unmeasured() -> None:
+    ours, quick = closed(6_000, 6_000.0), closed(6_000, 3_000.0, "cometbft-latency")
+    for failed in ([], [closed(6_000, 0.0, "cometbft")]):
+        assert not {"B1", "B1-best", "B1-cpu"} & set(values(ours, quick, *failed))
+    quarter = {"loop": "open", "load": 0.25, "wanted_rate": 500.0}
+    assert "B3" not in values(point(**quarter), point(stage="cometbft", n=0, validators=[], **quarter))
+
+
 def test_many_senders_have_a_figure_of_their_own() -> None:
     few = [closed(6_000, 6_000.0), closed(6_000, 5_000.0, "cometbft"), closed(6_000, 1.0, "cometbft-latency")]
     many = [closed(6_000, 3_000.0, workload="consents"), closed(6_000, 4_000.0, "cometbft", workload="consents")]

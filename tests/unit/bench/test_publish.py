@@ -16,7 +16,14 @@ BEGIN = ANY_BEGIN.format("steady")
 
 
 def run_in(folder: Path) -> Path:
-    results = Results("steady", "Peak", [point()], ["etcd: not there"], False, ["stage far n=4: gone"])
+    results = Results(
+        "steady",
+        "Peak",
+        [point(ran_dry=True, fail_reasons={"refused": 9})],
+        ["etcd: not there"],
+        False,
+        ["stage far n=4: gone"],
+    )
     folder.mkdir()
     (folder / RESULTS).write_bytes(msgspec.json.encode(results))
     environment = {"cpu": "A processor", "commit": "c" * 40, "commit_is_clean": False, "seed": 7, "started": "today"}
@@ -48,6 +55,7 @@ def test_a_run_replaces_the_one_before_and_keeps_the_rest_of_the_page(tmp_path: 
         assert words in text
     for words in ("etcd: not there", "stage far n=4: gone", "| B1-once |", "| steady n=4 peak |"):
         assert words in text
+    assert "ran out of signed transactions" in text and "9 refused" in text
     assert publish(tmp_path / "run", root).read_text() == text
 
 

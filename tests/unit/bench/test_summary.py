@@ -2,6 +2,7 @@
 
 import pytest
 
+from bench.baselines.released import with_our_window
 from bench.load_plan import NEVER, OPEN_CODE, ClientReport
 from bench.procfs import Usage
 from bench.scenario import Point
@@ -149,3 +150,24 @@ def test_large_blocks_give_the_same_throughput_wherever_the_window_starts(warm_u
 def test_a_stall_at_the_end_stays_in_the_window() -> None:
     rows = [row(number, 0, number, number + 1) for number in range(5)]
     assert window_of(Point(name="peak", warm_up_s=1.5, duration_s=8), [], rows)[0].end_s == 9.5
+
+
+def test_only_the_time_inside_the_window_counts_as_in_flight() -> None:
+    """Three are in flight throughout: one from before the window, one until after it, and one that gets no reply."""
+    rows = [row(0, 1, 1, 10), row(1, 8, 8, 15), row(2, 2, 2, NEVER, OPEN_CODE)]
+    rows += [row(3, 1, 1, 2), row(4, 9, NEVER, NEVER, OPEN_CODE)]
+    assert client_figures(rows, Window(8.0, 10.0), False, {})["mean_in_flight"] == 3
+
+
+def test_a_closed_loop_that_did_not_fill_is_pointed_out() -> None:
+    assert "only 900 of 6,000" in doubt_about(point(in_flight=6_000, mean_in_flight=900.0))
+    assert doubt_about(point(in_flight=6_000, mean_in_flight=5_900.0)) == ""
+
+
+def test_a_release_is_measured_in_the_same_window_as_we_are() -> None:
+    """A block of 30 every three seconds, each of which waited one second in the client."""
+    rows = [row(number, number // 30 * 3 + 0.01, number // 30 * 3 + 1, number // 30 * 3 + 3) for number in range(150)]
+    own = point(release="0.3.0", throughput=7.5, operations_per_s=15.0)
+    found = with_our_window(own, Point(name="peak", warm_up_s=3.5, duration_s=8), rows)
+    assert (found.throughput, found.operations_per_s, found.mean_in_flight) == pytest.approx((10, 20, 20))
+    assert found.latency.p50_s == pytest.approx(2.99)
