@@ -12,7 +12,7 @@ from bench.floor import Floor, mean_floor
 from bench.scenario import COMETBFT_TUNINGS, Baseline
 from bench.series import Figure, counterparts, group, latency_ms, network_of, rss_max_bytes, total_cpu_us_per_tx
 from bench.stats import median, ratio
-from bench.summary import PointResult, mean_of
+from bench.summary import PointResult, doubt_about, mean_of
 
 GOALS = Path(__file__).parent / "goals.toml"
 N = 4
@@ -241,8 +241,8 @@ def _by_cometbft(
 ) -> Callable[[Points], float | None]:
     """Divide the figure of our chosen point by that of CometBFT's better configuration at the same load.
 
-    The configuration that is `tuned` for this figure and every other one that ran must have had that load, or we might
-    be compared only with the weaker one.
+    Every configuration that ran must have had that load, and the one that is `tuned` for this figure must have reached
+    a steady state with it. Otherwise we might be compared with a weaker system.
     """
 
     def compared(points: Points) -> float | None:
@@ -250,8 +250,10 @@ def _by_cometbft(
         if ours is None:
             return None
         ran = _cometbft(points, ours.workload)
-        theirs = {one.stage: value for one in counterparts(ours, ran) if (value := figure(one)) is not None}
-        is_complete = theirs.get(tuned) and theirs.keys() == {one.stage for one in ran}
+        alike = counterparts(ours, ran)
+        theirs = {one.stage: value for one in alike if (value := figure(one)) is not None}
+        is_steady = any(one.stage == tuned and not doubt_about(one) for one in alike)
+        is_complete = is_steady and theirs.keys() == {one.stage for one in ran}
         return ratio(figure(ours), best(list(theirs.values()))) if is_complete else None
 
     return compared

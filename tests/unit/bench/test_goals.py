@@ -89,6 +89,7 @@ def test_each_figure_is_compared_with_the_better_cometbft_of_its_round() -> None
         bulk = changed(comet, stage="cometbft", throughput=4_000.0 * speed, servers_us_per_tx=900.0)
         quick = changed(comet, stage="cometbft-latency", throughput=2_000.0 * speed, servers_us_per_tx=800.0)
         quarter = {"point": "quarter", "loop": "open", "load": 0.25, "wanted_rate": 500.0 * speed}
+        quarter["send_rate"] = quarter["wanted_rate"]
         rounds += [
             quick,
             changed(quick, latency=latency_of([0.1, 0.1, 0.7]), **quarter),
@@ -122,6 +123,7 @@ def test_a_failure_of_the_stronger_cometbft_leaves_the_goal_unmeasured() -> None
     ours, quick = closed(6_000, 6_000.0), closed(6_000, 3_000.0, "cometbft-latency")
     for failed in ([], [closed(6_000, 0.0, "cometbft")]):
         assert not {"B1", "B1-best", "B1-cpu"} & set(values(ours, quick, *failed))
+    assert "B1" not in values(ours, quick, closed(6_000, 4_000.0, "cometbft", mean_in_flight=3_500.0))
     quarter = {"loop": "open", "load": 0.25, "wanted_rate": 500.0}
     assert "B3" not in values(point(**quarter), point(stage="cometbft", n=0, validators=[], **quarter))
 
