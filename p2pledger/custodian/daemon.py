@@ -75,7 +75,7 @@ from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore, 
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.privacy_wire import AccessScope
 from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import SETTINGS, Caller, vault_port
+from p2pledger.vault.service import Caller, settings_for, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
@@ -287,7 +287,7 @@ class VaultProcess:
             self.members,
             self._answer,
             gateways,
-            replace(SETTINGS, sessions_max=sessions_max, strangers_max=sessions_max * 3 // 4),
+            settings_for(sessions_max),
         )
         self.board = HealthBoard()
 

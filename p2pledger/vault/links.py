@@ -1,12 +1,15 @@
 """A pool of vault connections shared by many readers, because a handshake takes longer than most requests."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
 import trio
 
 from p2pledger.moved import names_of
+from p2pledger.network.connection import AccountSessionsFull
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
@@ -18,7 +21,7 @@ R = TypeVar("R", bound=Answer)
 CONNECTIONS_MAX = 12
 """The most pooled connections to one vault, each with one request in flight.
 
-A vault accepts 48 connections from an organisation's gateways.
+By default, a vault accepts 48 connections from an organisation's gateways.
 """
 _IDLE_S_MAX = 45.0
 """How long an idle connection is kept. The vault closes one after a minute."""
@@ -43,6 +46,10 @@ class VaultConnectionPool:
         self._room: defaultdict[VaultAddress, trio.Semaphore] = defaultdict(
             lambda: trio.Semaphore(self.connections_max)
         )
+        self._busy = Counter[VaultAddress]()
+        """How many connections are being opened or have a request in flight."""
+        self._waiting = defaultdict[VaultAddress, trio.lowlevel.ParkingLot](trio.lowlevel.ParkingLot)
+        """The requests that wait for a busy connection, because the vault has refused another."""
         self._direct_until: dict[VaultAddress, float] = {}
         """For vaults that do not support requests on behalf of a reader: when to try one again."""
 
@@ -65,7 +72,7 @@ class VaultConnectionPool:
                         raise
                     # The connection was closed while idle, so retry on a new one.
             try:
-                pooled = await self._nursery.start(self._hold, address)
+                pooled = await self._open_or_wait(address)
                 return await self._ask_pooled(address, pooled, question, kind, reader)
             except Rejected as error:
                 if reader is None or error.code is not Code.E_FORMAT:
@@ -77,6 +84,28 @@ class VaultConnectionPool:
     async def _ask_directly(self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey) -> R:
         async with open_vault(address, reader, self._chain) as connection:
             return await connection.ask(question, kind)
+
+    async def _open_or_wait(self, address: VaultAddress) -> _PooledConnection:
+        """Open a connection. If the vault allows the account no more, wait for one of this pool's, if it has any."""
+        try:
+            with self._using(address):
+                opened: _PooledConnection = await self._nursery.start(self._hold, address)
+                return opened
+        except AccountSessionsFull:
+            while (pooled := self._take_idle(address)) is None:
+                if not self._busy[address]:
+                    raise
+                await self._waiting[address].park()
+            return pooled
+
+    @contextmanager
+    def _using(self, address: VaultAddress) -> Iterator[None]:
+        self._busy[address] += 1
+        try:
+            yield
+        finally:
+            self._busy[address] -= 1
+            self._waiting[address].unpark_all()
 
     def _take_idle(self, address: VaultAddress) -> _PooledConnection | None:
         """Take the most recently used idle connection, and close those that have been idle for too long."""
@@ -94,7 +123,8 @@ class VaultConnectionPool:
         reader: SigningKey | None,
     ) -> R:
         try:
-            return await pooled.connection.ask(question, kind, reader)
+            with self._using(address):
+                return await pooled.connection.ask(question, kind, reader)
         finally:
             if pooled.connection.is_open:
                 pooled.idle_since = trio.current_time()

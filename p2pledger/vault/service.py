@@ -7,7 +7,7 @@ receive is decided in `records/vault_service.py`.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import structlog
 import trio
@@ -73,6 +73,13 @@ SETTINGS = ClientSettings(
     stranger_rates=Rates(bytes_per_s=1024 * 1024, frames_per_s=20),
     strangers_rates=Rates(bytes_per_s=48 * 1024 * 1024, frames_per_s=960),
 )
+
+
+def settings_for(sessions_max: int) -> ClientSettings:
+    """Return the settings of a vault with this many sessions. Readers, or one account, may take three quarters."""
+    share = sessions_max * 3 // 4
+    per_account_max = max(share, SETTINGS.sessions_per_account_max)
+    return replace(SETTINGS, sessions_max=sessions_max, strangers_max=share, sessions_per_account_max=per_account_max)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,14 @@ import pytest
 import trio
 
 from p2pledger.network.clients import ClientServer
+from p2pledger.network.connection import AccountSessionsFull
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.vault import service
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import CONNECTIONS_MAX, VaultConnectionPool
-from p2pledger.vault.service import VAULT, Caller, vault_port
+from p2pledger.vault.service import SETTINGS, VAULT, Caller, settings_for, vault_port
 from p2pledger.vault.wire import QUESTION, Answer, GetObject, ObjectReply, Question
 from tests.network.stage import CHAIN, HOST, PATIENCE_S, member
 
@@ -39,9 +40,9 @@ class Vault:
         return ObjectReply(caller.key)
 
     @asynccontextmanager
-    async def up(self) -> AsyncIterator[tuple[ClientServer, VaultAddress]]:
+    async def up(self, settings=SETTINGS) -> AsyncIterator[tuple[ClientServer, VaultAddress]]:
         gateways = {AccountKey(GATEWAY.public)}
-        port = vault_port(TAL.key, TAL.certificate, CHAIN, {}, self.answer, gateways)
+        port = vault_port(TAL.key, TAL.certificate, CHAIN, {}, self.answer, gateways, settings)
         async with trio.open_nursery() as nursery:
             self.port = await nursery.start(port.serve, HOST, self.port)
             with trio.fail_after(PATIENCE_S):
@@ -72,6 +73,29 @@ async def test_many_readers_share_open_connections() -> None:
                 nursery.start_soon(ask, gateway, address, reader)
         assert port.counters.sessions <= CONNECTIONS_MAX
         assert all(caller.gateway == GATEWAY.public and caller.organisation is None for caller in vault.callers)
+
+
+async def test_requests_share_the_connections_that_the_other_gateways_have_left() -> None:
+    """Only a gateway that has no connection at all is turned away."""
+    async with Vault().up(replace(SETTINGS, sessions_per_account_max=2)) as (port, address), links() as gateway:
+        async with trio.open_nursery() as nursery:
+            for reader in READERS[:6]:
+                nursery.start_soon(ask, gateway, address, reader)
+        assert port.counters.sessions == 2
+        assert port.counters.refused >= 4
+
+        async def refused(late: VaultConnectionPool) -> None:
+            with pytest.raises(AccountSessionsFull):
+                await ask(late, address, READERS[0])
+
+        async with links() as late, trio.open_nursery() as nursery:
+            for _ in range(2):
+                nursery.start_soon(refused, late)
+
+
+def test_more_sessions_make_room_for_more_gateways() -> None:
+    assert settings_for(64) == SETTINGS
+    assert settings_for(64 + 32).sessions_per_account_max == 3 * 2 * CONNECTIONS_MAX
 
 
 async def test_a_refusal_is_an_answer_and_closes_nothing() -> None:
