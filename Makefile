@@ -281,8 +281,7 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 	@touch $@
 
 gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's cost beside HAPI JPA and release 0.3.0, and a replay of a hospital's day; needs Java, PostgreSQL and a quiet machine
-	$(PY) -m bench.gateway
-	$(PY) -m bench.gateway.replay --reads 300
+	$(PY) -m bench.gateway; status=$$?; $(PY) -m bench.gateway.replay --reads 300 && exit $$status
 
 soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 1.5 million transactions; stops after HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60)) $(SOAK_ARGS)

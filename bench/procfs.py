@@ -61,6 +61,16 @@ def family_cpu_s(pid: int) -> float:
     return total
 
 
+def threads_cpu_s(pid: int, names: tuple[str, ...]) -> float:
+    """Return the CPU time of a process's running threads whose names begin with one of these."""
+    total = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):  # A thread may exit at any time.
+            if (thread / "comm").read_text().startswith(names):
+                total += int((thread / "schedstat").read_text().split()[0])
+    return total / 1e9
+
+
 def map_bytes(pid: int) -> int | None:
     """Return the resident size of LMDB's memory maps, or None if we may not read it.
 

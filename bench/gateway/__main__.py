@@ -2,6 +2,7 @@
 
 The upstream server is HAPI's JPA server, which is downloaded and built on first use. It is also measured alone, and
 behind the gateway of release 0.3.0. Everything runs on this machine, so only ratios within a run carry over to others.
+The exit status is 1 if any gateway has failed; the tables then have the figures of the others.
 """
 
 import argparse
@@ -14,20 +15,22 @@ from pathlib import Path
 
 import trio
 
+from bench.environment import has_native_code
 from bench.gateway import tables
-from bench.gateway.charts import copies, dated
+from bench.gateway.charts import copies, dated, sensitive_in
 from bench.gateway.hospital import hapi, small_server, store_charts
 from bench.gateway.measurement import Measurement
 from bench.gateway.openings import open_chart
 from bench.gateway.programs import Program, stop_in_order
-from bench.gateway.setups import MODES, PROTOCOL, STORES, running_site, setups_of
+from bench.gateway.setups import MODES, PROTOCOL, STORES, WORKERS_MAX, running_site, setups_of
 from bench.progress import ProgressDisplay
 from p2pledger.demo.r4_server import BASE
 from p2pledger.gateway.labels.lookup import SETTLED_S
 from p2pledger.primitives.errors import Unavailable
 
 
-async def run(given: argparse.Namespace) -> None:
+async def run(given: argparse.Namespace) -> list[str]:
+    """Measure everything, and return what has failed."""
     show, setups = ProgressDisplay(), setups_of(given.modes, given.stores, given.workers)
     given.out = given.out and str(Path(given.out).resolve())
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
@@ -43,8 +46,11 @@ async def run(given: argparse.Namespace) -> None:
                     show.step(f"waiting {wait_s:.0f} s, because records that have just been stored share no lookups")
                     await trio.sleep(wait_s)
                 server = "the demo's FHIR server" if given.small else "HAPI JPA"
-                print(f"{2 * (len(charts) - 1)} openings, {server}, protocol version {PROTOCOL}\n", flush=True)
-                await _measure(Measurement(site, show), given, show)
+                conditions = f"protocol version {PROTOCOL}, {'with' if has_native_code() else 'no'} Rust extension"
+                print(f"{2 * (len(charts) - 1)} openings, {server}, {conditions}\n", flush=True)
+                measurement = Measurement(site, set[str]().union(*map(sensitive_in, charts.values())), show)
+                await _measure(measurement, given, show)
+                return measurement.failures
         finally:
             upstream.kill()
 
@@ -63,19 +69,16 @@ async def _prepare_hapi(server: Program, charts: Mapping[str, bytes], openings: 
 
 
 async def _measure(measurement: Measurement, given: argparse.Namespace, show: ProgressDisplay) -> None:
+    """Print each table as soon as it is complete."""
     ways = measurement.ways
-    await measurement.warm_up()
-    await measurement.open_charts()
+    await measurement.open_charts(given.gateway_warm_up)
     print(tables.openings_table(ways), tables.ratios_table(ways), sep="\n", flush=True)
     show.step("timing single searches")
     await measurement.time_searches(given.pairs)
     print(tables.searches_table(ways), flush=True)
-    for number in range(given.rounds):
-        for way in ways:
-            show.step(f"load, round {number + 1} of {given.rounds}: {way}")
-            await measurement.load(way, given.clients, given.seconds)
     if given.rounds:
-        print(tables.loads_table(ways, given.clients))
+        await measurement.run_loads(given.rounds, given.clients, given.seconds)
+        print(tables.loads_table(ways, given.clients), flush=True)
 
 
 def main() -> None:
@@ -89,16 +92,21 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=3.0, help="duration of each load")
     parser.add_argument("--clients", type=int, default=8, help="number of concurrent clients")
     parser.add_argument("--warm-up", type=int, default=200, help="number of openings with which HAPI is warmed up")
+    parser.add_argument("--gateway-warm-up", type=int, default=10, help="and further ones through each overlay gateway")
     parser.add_argument("--out", help="a new folder in which to keep the logs of all programs")
     parser.add_argument("--small", action="store_true", help="use the demo's FHIR server, which needs no Java")
     stop_in_order()
     given = parser.parse_args()
     if given.patients < 2 or min(given.pairs, given.clients, given.seconds, *given.workers) <= 0:
         parser.error("--patients must be at least 2, and --pairs, --clients, --seconds and --workers above 0")
+    if sum(one.workers for one in setups_of(given.modes, given.stores, given.workers)) > WORKERS_MAX:
+        parser.error(f"a node has room for {WORKERS_MAX} workers in all; choose fewer --workers, --modes or --stores")
     try:
-        trio.run(run, given)
+        failures = trio.run(run, given)
     except Unavailable as error:
         sys.exit(f"error: {error}")
+    if failures:
+        sys.exit("\n".join([*(f"FAILED: {one}" for one in failures), "With --out FOLDER, a run keeps all logs."]))
 
 
 if __name__ == "__main__":

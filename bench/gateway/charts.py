@@ -7,6 +7,9 @@ from hashlib import sha256
 from importlib.resources import files
 from uuid import UUID
 
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.fhir.spans import extract_bundle
+
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 
@@ -31,6 +34,13 @@ def dated(bundle: bytes) -> bytes:
     for entry in parsed["entry"]:
         entry["resource"].setdefault("meta", {})["lastUpdated"] = "2020-01-01T00:00:00Z"
     return json.dumps(parsed).encode()
+
+
+def sensitive_in(bundle: bytes) -> set[str]:
+    """Return `Type/id` for each record of a chart that this tree labels as sensitive."""
+    items = extract_bundle(bundle)
+    labelled = zip(items, LabellingPolicy().label(items).labels, strict=True)
+    return {f"{item.resource_type}/{item.resource['id']}" for item, labels in labelled if labels != ("N",)}
 
 
 def _patient_id(bundle: str) -> str | None:

@@ -1,6 +1,6 @@
 """Minimal HTTP clients for a FHIR server. Each has one connection and sends one request at a time."""
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
@@ -106,24 +106,3 @@ async def client(base: str) -> AsyncIterator[Client]:
     finally:
         with trio.CancelScope(shield=True):
             await made.close()
-
-
-async def closed_loop(
-    bases: Sequence[str], clients: int, seconds: float, draw: Callable[[int], Iterator[Ask]]
-) -> list[Answer]:
-    """Run clients spread over these servers, each sending its next request as soon as the last one is answered.
-
-    `draw` returns the requests for a client, given its number.
-    """
-    answers = list[Answer]()
-
-    async def work(number: int) -> None:
-        async with client(bases[number % len(bases)]) as one:
-            for wanted in draw(number):
-                answers.append(await one.ask(wanted))
-
-    with trio.move_on_after(seconds):
-        async with trio.open_nursery() as nursery:
-            for number in range(clients):
-                nursery.start_soon(work, number)
-    return answers

@@ -24,7 +24,7 @@ from statistics import fmean, median
 import trio
 
 from bench.baselines.released import CHECKOUT, unpack
-from bench.gateway.charts import copies, dated
+from bench.gateway.charts import copies, dated, sensitive_in
 from bench.gateway.clients import client
 from bench.gateway.exclusions import first_visit
 from bench.gateway.hospital import small_server
@@ -32,9 +32,7 @@ from bench.gateway.openings import SEARCHES, SMALL_SEARCH, open_chart, records_i
 from bench.gateway.programs import stop_in_order
 from bench.procfs import exact_cpu_s
 from bench.progress import ProgressDisplay
-from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import BASE
-from p2pledger.fhir.spans import extract_bundle
 from p2pledger.primitives.errors import Unavailable
 
 RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec"}
@@ -154,12 +152,6 @@ async def _line(process: trio.Process) -> bytes:
     return line
 
 
-def _sensitive(bundle: bytes) -> set[str]:
-    items = extract_bundle(bundle)
-    labelled = zip(items, LabellingPolicy().label(items).labels, strict=True)
-    return {f"{item.resource_type}/{item.resource['id']}" for item, labels in labelled if labels != ("N",)}
-
-
 def _require_alike(before: Sequence[str], after: Sequence[str], sensitive: set[str], excluded: str | None) -> None:
     """Raise Unavailable if the second side lacks a normal record, or else if it shows the excluded visit."""
     if excluded is None and (missing := {*before} - {*after} - sensitive):
@@ -216,7 +208,7 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 await one.warm_up(warm)
             for number, patient in enumerate(patients, start=1):
                 show.step(f"opening chart {number} of {len(patients)}")
-                sensitive = _sensitive(charts[patient])
+                sensitive = sensitive_in(charts[patient])
                 for doctor in range(2):
                     shown = [await one.open(doctor, patient, sensitive, _REST_S[given.mode]) for one in (old, new)]
                     _require_alike(shown[0], shown[1], sensitive, visits.get(patient))

@@ -45,6 +45,10 @@ from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 TOKEN_S = 6 * 3600
 _P2PLEDGER = (sys.executable, "-m", "p2pledger")
+_JAVA_OPTIONS = ("-XX:+UseSerialGC", "-Xms3g", "-Xmn256m", "-XX:-UseDynamicNumberOfCompilerThreads")
+"""Many short collections instead of a rare long one, which would be charged to whichever gateway is being measured.
+The compiler's threads must stay, so that their CPU time can be left out.
+"""
 
 
 @dataclass
@@ -274,7 +278,7 @@ async def hapi(folder: Path) -> Program:
     if not all(map(shutil.which, ("java", "make"))) or (await trio.run_process(make, check=False)).returncode:
         raise Unavailable("HAPI's JPA server cannot be built; install Java, Maven and make, or use --small")
     classpath = f"{built / 'classes'}:{(built / 'classpath').read_text()}"
-    command = ["java", "-XX:+UseSerialGC", f"-Dport={port}", "-cp", classpath, "peers.JpaServer"]
+    command = ["java", *_JAVA_OPTIONS, f"-Dport={port}", "-cp", classpath, "peers.JpaServer"]
     return Program("upstream", command, port, folder / "upstream.log")
 
 

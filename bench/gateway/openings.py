@@ -1,7 +1,7 @@
 """The load of a clinical application that opens a chart: twelve searches, four at a time, and then eight in turn."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 
 import trio
 
@@ -51,4 +51,20 @@ async def search(connection: Client, path: str, token: str) -> Answer:
 def records_in(answers: Sequence[Answer]) -> list[str]:
     """Return `Type/id` for each entry of these Bundles, sorted."""
     resources = (entry["resource"] for one in answers for entry in json.loads(one.body).get("entry", ()))
-    return sorted(f"{one['resourceType']}/{one['id']}" for one in resources)
+    return sorted(f"{one['resourceType']}/{one.get('id')}" for one in resources)
+
+
+def require_complete(shown: Sequence[Answer], alone: Sequence[Answer], sensitive: Set[str]) -> None:
+    """Raise Unavailable if a gateway has shown less than the FHIR server alone, apart from sensitive records.
+
+    Where a search has several pages, their first ones may have other records, but not fewer.
+    """
+    records, paged = records_in(shown), [one for one in alone if _has_next_page(one)]
+    if missing := {*records_in([one for one in alone if one not in paged])} - sensitive - {*records}:
+        raise Unavailable(f"it lacks {len(missing)} records that the FHIR server shows, such as {min(missing)}")
+    if len(records) < (least := sum(name not in sensitive for name in records_in(alone))):
+        raise Unavailable(f"it shows {len(records)} records, but the FHIR server has {least} that are not sensitive")
+
+
+def _has_next_page(answer: Answer) -> bool:
+    return any(link["relation"] == "next" for link in json.loads(answer.body).get("link", ()))

@@ -4,27 +4,35 @@ import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
-from itertools import product
+from itertools import count, product
 from pathlib import Path
 from typing import Any
 
 import trio
 
-from bench.baselines.released import unpack
+from bench.baselines.released import RIVAL_RELEASE, prepare_rival
 from bench.gateway.hospital import Hospital, made, standing
 from bench.gateway.programs import Program
 from bench.progress import ProgressDisplay
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS
+from p2pledger.gateway.api.affinity import worker_of
 from p2pledger.gateway.config import FILE
+from p2pledger.network.port import ClientSettings
+from p2pledger.node.config import ENV_PREFIX
+from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.consents import Scope, grant_consent
 
-RELEASE, _COMMIT = "0.3.0", "7b31eeec"
+RELEASE = RIVAL_RELEASE
 PROTOCOL = 3
 """The newest protocol version under which that release's gateway runs."""
 MODES, STORES = ("overlay", "vault"), ("SQLite", "PostgreSQL")
-DOCTORS = tuple(f"dr-{number}" for number in range(8))
+WORKERS_MAX = ClientSettings().sessions_per_account_max
+"""The most workers of all gateways together. They share one key, and a node serves further ones at a lower rate."""
+_DOCTORS = 8
+_VAULT_SESSIONS = 512
+"""Enough for every worker's pool. The default is meant for two to four gateways."""
 _PATIENCE = "limits.decision_s = 20\nlimits.request_s = 50\nlimits.upstream_s = 50\n"
 """A busy machine must not count as an outage, during which reads would bypass the chain."""
 
@@ -37,6 +45,16 @@ class Setup:
     store: str = "SQLite"
     workers: int = 1
     is_release: bool = False
+
+    @property
+    def doctors(self) -> list[str]:
+        """The gateway's own physicians, who belong to each of its workers in turn.
+
+        A physician who used several gateways would sign with one key in all of them, which costs more.
+        """
+        names = (f"dr-{self.mode}-{self.store}-{self.workers}-{self.is_release:d}-{number}" for number in count())
+        workers = (number % self.workers for number in range(_DOCTORS))
+        return [next(name for name in names if worker_of(name, self.workers) == worker) for worker in workers]
 
     def __str__(self) -> str:
         workers = f"{self.workers} workers" if self.workers > 1 else "1 worker"
@@ -59,6 +77,8 @@ class Site:
     gateways: Mapping[Setup, Program]
     database: Sequence[int]
     """The main process of the PostgreSQL server, if there is one."""
+    not_started: Mapping[Setup, str]
+    """The gateways that have failed to start, with the reasons."""
 
 
 @asynccontextmanager
@@ -66,26 +86,38 @@ async def running_site(
     folder: Path, upstream: Program, charts: Mapping[str, bytes], setups: Sequence[Setup], show: ProgressDisplay
 ) -> AsyncIterator[Site]:
     """Run the gateways in front of this FHIR server, or of a vault with the same charts. Raise Unavailable."""
-    modes = [one.mode for one in setups]
+    modes, not_started = [one.mode for one in setups], dict[Setup, str]()
+
+    async def start(setup: Setup, program: Program) -> None:
+        try:
+            await program.start()
+        except Unavailable as error:
+            not_started[setup] = str(error)
+
     with _database(setups) as postgres, Cluster.create(folder / "consortium", MEMBERS, rules=PROTOCOL) as cluster:
         show.step(f"starting four nodes, the vault service and {len(setups)} gateways")
         await cluster.start()
         with standing(await made(cluster, folder, upstream, modes=modes, settings=_PATIENCE)) as hospital:
             gateways = dict(zip(setups, hospital.gateways, strict=True))
             for setup, program in gateways.items():
-                await _configure(program, setup, folder, postgres)
-            hospital.staff(dict.fromkeys(DOCTORS, "physician"))
+                await _configure(program, setup, folder, postgres, show)
+            hospital.staff({name: "physician" for one in setups for name in one.doctors})
+            hospital.vault.environ = {
+                **hospital.vault.environ,
+                f"{ENV_PREFIX}VAULT__SESSIONS_MAX": str(_VAULT_SESSIONS),
+            }
             await cluster.wait_ready(timeout_s=120)
-            for stage in (hospital.provider, hospital.vault), hospital.gateways:
-                async with trio.open_nursery() as nursery:
-                    for program in stage:
-                        nursery.start_soon(program.start)
+            await hospital.provider.start()
+            await hospital.vault.start()
+            async with trio.open_nursery() as nursery:
+                for setup, program in gateways.items():
+                    nursery.start_soon(start, setup, program)
             show.step(f"{len(charts)} patients register and consent")
             await _consent(hospital, [*charts])
             if "vault" in modes:
                 show.step("ingesting their charts into the vault")
                 await hospital.take_in(charts)
-            yield Site(hospital, gateways, () if postgres is None else [postgres.pid])
+            yield Site(hospital, gateways, () if postgres is None else [postgres.pid], not_started)
 
 
 @contextmanager
@@ -101,10 +133,10 @@ def _database(setups: Sequence[Setup]) -> Iterator[Any]:
         yield postgres
 
 
-async def _configure(program: Program, setup: Setup, folder: Path, postgres: Any) -> None:
+async def _configure(program: Program, setup: Setup, folder: Path, postgres: Any, show: ProgressDisplay) -> None:
     if setup.is_release:
         (source := folder / "release").mkdir()
-        await unpack(source, RELEASE, _COMMIT)
+        await prepare_rival(source, show)
         program.command = [program.command[0], "-P", *program.command[1:]]
         program.environ = {"PYTHONPATH": str(source)}
         return
