@@ -214,8 +214,8 @@ class Code(IntEnum):
     E_ERASED = 62, "The record has been erased, or is about to be. Nobody can read it."
     E_FROZEN = (
         63,
-        "The patient's guardians have frozen the patient's key. Wait until the freeze ends, or recover to "
-        "a new wallet.",
+        "Guardians have frozen your key or the patient's as stolen, so nothing can be permitted and no block or "
+        "restriction lifted. Wait until the freeze ends, ask the guardians to end it, or recover to a new wallet.",
     )
     E_SUPERSEDED = 64, "The record has a newer version. Ask the custodian for a new index."
     E_UNAVAILABLE = 67, "Too few validators or replicas answered. Check the ones named in the error, then try again."

@@ -15,6 +15,7 @@ from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed import readers
 from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
+from p2pledger.health.enrolment import desk_recovery
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import has_hooks, steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
@@ -63,6 +64,7 @@ def _contracts(periods: Periods) -> Contracts:
         **proxy_contracts.CONTRACTS,
         **emergency_sequences.CONTRACTS,
         **readers.CONTRACTS,
+        desk_recovery.DeskRecoverySet: desk_recovery.set_allowed_unless_frozen,
     }
 
 

@@ -225,8 +225,8 @@ def freeze(
 ) -> None:
     """As a guardian, freeze a patient's stolen key.
 
-    A frozen key cannot grant consents or replace itself. Existing consents stay in force, and the patient can still
-    veto a recovery.
+    A frozen key cannot grant consents or replace itself. From protocol version 4 on, it cannot lift a block or a
+    restriction either. Existing consents stay in force, and the patient can still veto a recovery.
 
     The first guardian sets --until and writes an approval with --to. The next guardian passes that file with --with.
     Once enough guardians have signed, the command submits the freeze.

@@ -131,7 +131,8 @@ class ConsentRevoke(Record, frozen=True, tag=21):
     Sent by the patient, or by a proxy with the power to consent.
 
     Refused with E_NOT_FOUND (no such consent), E_NOT_OWNER (the sender may not act for the patient), E_SUSPENDED or
-    E_STATE (already revoked).
+    E_STATE (already revoked). From protocol version 4 on, also with E_FROZEN: the sender or the patient is frozen, and
+    the consent denies something or limits breaking the glass.
     """
 
     consent_id: Bytes16

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from p2pledger.health.consent import blocks, evaluator
-from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant
+from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, ConsentRevoke
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.record_versions import explained
@@ -115,6 +115,14 @@ def replaces_default_for_good(consent: Consent, held: PatientConsents) -> bool:
     """Return whether this is a consent for all readers that has kept its meaning from before protocol version 4."""
     terms = consent.terms
     return not terms.actor_commits and terms.consent_id not in held.details and consent in held.candidates
+
+
+def could_widen(revocation: ConsentRevoke, held: PatientConsents) -> bool:
+    """Return whether revoking one of this identity's consents would end a denial, or a limit on breaking the glass."""
+    consent = next(one for one in held.consents if one.terms.consent_id == revocation.consent_id)
+    is_annulled = revocation.reason == "error" and held.is_paper(consent)  # It then counts as never recorded.
+    own = (one for one in denials_of(held) if one.id == revocation.consent_id)
+    return consent.terms.btg != "policy" or any(is_annulled or not one.is_permanent for one in own)
 
 
 def _of_identity(held: PatientConsents, *, is_merged: bool) -> Iterator[Denial]:

@@ -1,4 +1,4 @@
-"""The contracts of protocol version 4 that limit a proxy, and those that a limit affects."""
+"""The contracts of protocol version 4 that limit a proxy, and those that a limit or a freeze affects."""
 
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
@@ -6,11 +6,12 @@ from p2pledger.health.consent import blocks, granting, proxies, proxy_rules
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke
+from p2pledger.health.consent.denials import could_widen
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.consent.proxy_consents import is_confidential, leaves_her_room
 from p2pledger.health.consent.proxy_limits import ProxyLimit, ProxyLimited, is_herself, is_limited_key
 from p2pledger.health.consent.restrictions import DefaultRestore, PermissionGrant, Restrict
-from p2pledger.health.enrolment import claims, paper
+from p2pledger.health.enrolment import claims, decisions, paper
 from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.policies.conditions import ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
@@ -28,7 +29,7 @@ def limit(operation: ProxyLimit, call: Call, state: StateView) -> Outcome:
     if is_herself(pid, did, state):
         raise Refused(Code.E_STATE)
     proxies.require_appointer(proxy, call, state)
-    if proxy.is_by_patient and sensitive != "withheld":
+    if proxy.is_by_patient:  # Even withholding can widen: it can put another proxy's emergency readers back in effect.
         guardian_state.require_not_frozen(pid, call.time_ms, state)
     writes = {state_keys.proxy_limit(pid, did): None if sensitive == "default" else encode(sensitive)}
     return Outcome(writes, [encode(ProxyLimited(pid, did, sensitive))])
@@ -87,16 +88,18 @@ def _with_signer(
 def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
     """Execute `ConsentRevoke`, unless a limited proxy sends it for a confidential consent (E_CAPACITY).
 
-    A frozen proxy cannot revoke what denies something, because that would open records (E_FROZEN).
+    While the sender or the patient is frozen, a revocation that could open records is refused (E_FROZEN). That binds
+    all her proxies, because a thief may have appointed one.
     """
     pid = state.get(state_keys.consent_pid(operation.consent_id))
-    if pid is not None:  # First, or E_STATE would tell the proxy that she has revoked it.
-        _require_say(pid, operation.consent_id, call, state)
-        if proxies.acting(pid, call.author, "consent", call.time_ms, state):
-            consent = consent_contracts.load(pid, operation.consent_id, state)
-            if consent is None or consent.terms.base == "deny" or consent.terms.exceptions:
-                _require_not_frozen(call, state)
-    return paper.revoke(operation, call, state)
+    if pid is None:
+        raise Refused(Code.E_NOT_FOUND)
+    _require_say(pid, operation.consent_id, call, state)  # First, or E_STATE would reveal that she has revoked it.
+    outcome, now_ms = paper.revoke(operation, call, state), call.time_ms
+    is_frozen = guardian_state.is_frozen(pid, now_ms, state) or proxies.is_frozen_key(call.author, now_ms, state)
+    if is_frozen and could_widen(operation, decisions.consents_of(pid, state)):
+        raise Refused(Code.E_FROZEN)
+    return outcome
 
 
 def restore_default(operation: DefaultRestore, call: Call, state: StateView) -> Outcome:

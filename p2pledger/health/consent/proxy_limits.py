@@ -33,7 +33,7 @@ class ProxyLimit(Record, frozen=True, tag=28):
     - E_NOT_FOUND: there is no such proxy.
     - E_STATE: the proxy is the patient herself, who has claimed this duplicate.
     - E_NOT_OWNER, E_SUSPENDED: the patient must send it, and is not the sender or is suspended.
-    - E_FROZEN: the patient's key is frozen, and so can only withhold.
+    - E_FROZEN: the patient must send it, and her key is frozen.
     - E_ROLE, E_COSIGNERS: two organisations must sign it, and have not.
     """
 

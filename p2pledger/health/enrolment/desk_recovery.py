@@ -19,7 +19,7 @@ from p2pledger.health.enrolment.status import (
     status_of,
     status_writes,
 )
-from p2pledger.health.identity import directory
+from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.identity.directory import KeyRotated
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -34,7 +34,8 @@ USABLE_MS = 30 * 24 * 3600 * 1000
 class DeskRecoverySet(Record, frozen=True, tag=86):
     """Allow or forbid the custodian to replace the patient's lost key. Either way, a pending code is cancelled.
 
-    Sent by the patient. Refused with E_NOT_FOUND, E_NOT_OWNER or E_SUSPENDED.
+    Sent by the patient. Refused with E_NOT_FOUND, E_NOT_OWNER or E_SUSPENDED. From protocol version 4 on, also with
+    E_FROZEN: her key is frozen, and would allow what is forbidden so far.
     """
 
     pid: Bytes16
@@ -126,6 +127,14 @@ def set_allowed(operation: DeskRecoverySet, call: Call, state: StateView) -> Out
     directory.require_owner(operation.pid, call, state)
     writes = _writes(operation.pid, DeskRecovery() if operation.is_allowed else None, state)
     return Outcome(writes, [encode(DeskRecoveryChanged(operation.pid, operation.is_allowed))])
+
+
+def set_allowed_unless_frozen(operation: DeskRecoverySet, call: Call, state: StateView) -> Outcome:
+    """Execute `DeskRecoverySet` in protocol version 4. Allowing it again only cancels a code, as a frozen key may."""
+    outcome = set_allowed(operation, call, state)
+    if operation.is_allowed and desk_recovery_of(operation.pid, state) is None:
+        guardian_state.require_not_frozen(operation.pid, call.time_ms, state)
+    return outcome
 
 
 def offer(operation: RecoveryOffer, call: Call, state: StateView) -> Outcome:

@@ -6,7 +6,7 @@ A freeze temporarily blocks what a thief could do with the patient's key: granti
 rotating the key and reading as the patient. Existing consents stay in force. Vetoes still work too; otherwise guardians
 could freeze the key and then take over the identity without the patient being able to object. A freeze cannot be
 extended, and a requested change of guardians takes effect when it ends, so guardians cannot stay in place against the
-patient's will.
+patient's will. From protocol version 4 on, a frozen key cannot widen access in any other way either (docs/protocol.md).
 """
 
 from collections.abc import Sequence

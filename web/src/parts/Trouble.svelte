@@ -4,7 +4,7 @@
 
   const { error, again, about = '' }: { error: unknown; about?: string; again?: () => void } = $props()
   const told = words.errors
-  const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.suspended]: told.key, [Code.frozen]: told.frozen }
+  const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.suspended]: told.key, [Code.frozen]: told.frozenRefusal }
 
   function sentence(): string {
     if (error instanceof ProofError) return told.unproven
