@@ -20,8 +20,9 @@ from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.submission import Settled
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.health_wire.api import LineReply, LogReply, Question
+from p2pledger.health_wire.api import BlockReply, GetBlock, LineReply, LogReply, Question
 from p2pledger.health_wire.patient_api import MergedConsentsReply
+from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
@@ -85,7 +86,7 @@ class TrustedLedger(LedgerClient):
                 reply = error
             except FAULTS:
                 return
-            content = _content(reply)
+            content = node if _lacks_block(request, reply) else _content(reply)
             votes[content] += 1
             if votes[content] > self.epochs.faulty_max:
                 agreed.append(reply)
@@ -110,6 +111,13 @@ class TrustedLedger(LedgerClient):
         return await super().send_all(data, prove=prove or self.nodes[0] != self.own, told=told)
 
 
+def _lacks_block(request: Question, reply: object) -> bool:
+    """Recognise a node that has archived a block or has yet to execute it. That says nothing about the block."""
+    if not (isinstance(request, GetBlock) and request.height):
+        return False
+    return not (isinstance(reply, BlockReply) and (reply.transactions or reply.header.is_empty))
+
+
 def _content(reply: object) -> Hashable:
     """Return what honest nodes agree on. Their proofs differ, and whoever receives a proof verifies it."""
     match reply:
@@ -119,6 +127,10 @@ def _content(reply: object) -> Hashable:
             return (*reply.lines, *reply.newer)
         case LineReply():
             return LineReply
+        case StatusReply():  # The other fields describe the node that happened to answer.
+            return reply.executed
+        case BlockReply():
+            reply = replace(reply, certificate=None)
     assert isinstance(reply, Record), "nodes reply with records"
     return encode(_without_ids(reply))
 

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.client.links import Links, Node
-from p2pledger.health_wire.api import CurrentReply, Failure, Question, Reply
+from p2pledger.health_wire.api import BlockReply, CurrentReply, Failure, GetBlock, Question, Reply
 from p2pledger.network.status_api import GetStatus
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import Height, NodeId
@@ -25,6 +25,7 @@ class Script:
 
     value: bytes | Code = b"true"
     """Its answer to any query, or the code with which it refuses."""
+    block: BlockReply | None = None
     height: int = 10
     is_ready: bool = True
     is_dead: bool = False
@@ -49,8 +50,10 @@ class ScriptedLinks(Links):
         if script.is_dead:
             raise Unavailable("connection refused")
         if isinstance(request, GetStatus):
-            return replace(self._status, executed=Height(script.height), is_ready=script.is_ready)
+            return replace(self._status, node=node.key, executed=Height(script.height), is_ready=script.is_ready)
         self.queries[node] += 1
         if isinstance(script.value, Code):
             return Failure(node.port, script.value, "refused")
+        if isinstance(request, GetBlock):
+            return script.block
         return CurrentReply(node.port, script.value)

@@ -2,11 +2,12 @@
 
 import pytest
 import trio
+from msgspec.structs import replace
 from trio.testing import MockClock
 
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.trusted_ledger import TrustedLedger, _content
-from p2pledger.health_wire.api import CurrentReply, GetCurrent
+from p2pledger.health_wire.api import BlockReply, CurrentReply, GetCurrent
 from p2pledger.health_wire.patient_api import ConsentStateReply, MergedConsentsReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from tests.unit.client.chain import Chain
@@ -64,6 +65,35 @@ async def test_a_lagging_own_node_is_only_the_last_resort(nursery: trio.Nursery,
     assert await value(ledger) == b"true"
     links.scripts |= {node: Script(is_dead=True) for node in REST}
     assert await value(ledger) == b"stale"
+
+
+async def test_other_nodes_agree_on_how_far_they_have_executed(nursery, autojump_clock):
+    links, ledger = trusted(nursery)
+    links.scripts |= {OWN: Script(is_dead=True), FASTEST: Script(height=99)}
+    assert (await ledger.status()).executed == 10
+
+
+def block_of(node, transactions=1):
+    """Each node has its own certificate for a block."""
+    chain = Chain()
+    chain.tick()
+    header = replace(chain.headers[0], batches=(bytes(32),))
+    return BlockReply(node.port, header, chain.certificate(header) if node == REST[0] else None, (), transactions)
+
+
+async def test_other_nodes_agree_on_a_block_whatever_their_certificates(nursery, autojump_clock):
+    links, ledger = trusted(nursery)
+    links.scripts = {node: Script(block=block_of(node), is_dead=node not in REST) for node in NODES}
+    assert (await ledger.block(1)).transactions == 1
+
+
+@pytest.mark.parametrize("lack", ["archived", "not executed"])
+async def test_a_block_that_other_nodes_lack_is_neither_missing_nor_empty(nursery, autojump_clock, lack):
+    links, ledger = trusted(nursery)
+    lacking = Script(Code.E_NOT_FOUND) if lack == "archived" else Script(block=block_of(FASTEST, 0))
+    links.scripts = dict.fromkeys(NODES, lacking) | {OWN: Script(is_dead=True)}
+    with pytest.raises(Unavailable):
+        await ledger.block(1)
 
 
 def test_nodes_agree_on_a_patients_consents_whatever_the_requests_ids():

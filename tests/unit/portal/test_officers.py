@@ -11,6 +11,7 @@ from typing import Any
 
 import httpx2
 import pytest
+import trio
 from msgspec.structs import replace
 from starlette.applications import Starlette
 
@@ -27,7 +28,7 @@ from p2pledger.portal.staff.directory import NamePublisher
 from p2pledger.portal.staff.officer import access_log
 from p2pledger.portal.staff.officer.calls import OfficerCalls
 from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.manifest import label_handle
 from p2pledger.vault.connection import open_vault
 from p2pledger.vault.privacy_wire import Complain, ExplainLines, GetScope, KeepErasureLetter, KeepStaffNames, LineRef
@@ -202,6 +203,24 @@ async def test_a_block_that_is_executed_but_not_stored_yet_is_not_skipped(
         await hospital.asks(anna, anna)
         page = (await hospital.post("log", search={})).json()
         assert (page["total"], page["fromMs"]) == (1, 0)
+
+
+@pytest.mark.slow
+async def test_a_search_fails_clearly_while_no_node_answers(tmp_path, monkeypatch):
+    async def silent(ledger):
+        await trio.lowlevel.checkpoint()  # The time for catching up runs out first.
+        raise Unavailable("10.0.0.1:7421 has not answered in time")
+
+    async with hospital_in(tmp_path) as hospital:
+        anna = hospital.place.enrol("anna")
+        await hospital.asks(anna, anna)
+        with monkeypatch.context() as patched:
+            patched.setattr(access_log, "_CATCH_UP_S", 0)
+            patched.setattr(LedgerClient, "status", silent)
+            for call in ("log", "log-export"):
+                said = (await hospital.post(call, 503, search={})).text
+                assert "Search by patient" in said and "10.0.0.1" not in said
+        assert await hospital.readers() == ["The patient"]
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """Search and export the access log by patient, employee and date."""
 
+import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,12 +21,13 @@ from p2pledger.health.access.break_glass import Review, decode_emergency_access
 from p2pledger.health.access.log import LogLine
 from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
+from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.officer.charts import patient_number
 from p2pledger.portal.staff.officer.log_follower import LogFollower
 from p2pledger.portal.staff.officer.log_index import LogFilter, Progress
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import NO_RECORD
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 
 PAGE = 50
 EXPORT_ROWS_MAX = 200_000
@@ -100,7 +102,7 @@ class AccessLog:
     async def export(self, search: LogSearch, separator: str = ",") -> bytes:
         """Return all matching accesses as CSV."""
         if not search.patient.strip():  # A file cannot say that the index is behind, so wait for it.
-            await self.follower.catch_up()
+            await self._catch_up(math.inf)
         (wanted, _), index = await self._prepare(search), self.follower.index
         if (total := await trio.to_thread.run_sync(index.count, wanted)) > EXPORT_ROWS_MAX:
             raise InvalidInput(
@@ -175,10 +177,18 @@ class AccessLog:
             pids = [pid, *(one.pid for one in (await patient_status(self.employer.ledger(), pid)).merged)]
             covered = Progress(until_ms=min([await self.follower.add_patient(one) for one in pids]))
         else:
-            with trio.move_on_after(_CATCH_UP_S):  # The page says how far the index has got.
-                await self.follower.catch_up()
+            await self._catch_up(_CATCH_UP_S)  # The page says how far the index has got.
             covered = await trio.to_thread.run_sync(self.follower.index.progress)
         return LogFilter(pids, readers, search.from_ms, search.before_ms, search.only_emergencies or None), covered
+
+    async def _catch_up(self, within_s: float) -> None:
+        try:
+            await self.follower.catch_up(within_s)
+        except Unavailable as error:  # Its message has internal addresses. The follower logs the cause.
+            raise Outage(
+                "your organisation's node does not answer, so the newest accesses cannot be searched. Search by "
+                "patient, try again later, or tell your operator"
+            ) from error
 
     def _find_staff(self, text: str, own: bytes) -> set[StaffId]:
         """Find all identities of the people whose name or account has these words, or who have this id."""

@@ -1,5 +1,6 @@
 """Fill the log index with the accesses that concern this organisation: to its patients, and by its staff."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -25,7 +26,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class LogFollower:
-    """Follows our own node's blocks into the index. Its methods raise Unavailable, Rejected and StoreError."""
+    """Follows the chain's blocks into the index. Its methods raise Unavailable, Rejected and StoreError."""
 
     employer: Employer
     index: LogIndex
@@ -41,14 +42,21 @@ class LogFollower:
                 log.warning("accesses_not_indexed", reason=str(error))
                 await trio.sleep(RETRY_S)
 
-    async def catch_up(self) -> None:
-        """Index the blocks that the node has executed since the last call."""
+    async def catch_up(self, within_s: float = math.inf) -> None:
+        """Index the blocks that were executed since the last call, or as many as time allows.
+
+        The time starts once a node has answered, so that a silent node is an error and not an index that is behind.
+        """
+        tip = (await self.employer.ledger().status()).executed
+        if (await trio.to_thread.run_sync(self.index.progress)).height < tip:
+            # A node executes a block before it has stored it. Until then, that block would look archived.
+            tip = min(tip, (await self.employer.ledger().block()).header.height)
+            with trio.move_on_after(within_s):
+                await self._index_up_to(tip)
+
+    async def _index_up_to(self, tip: int) -> None:
         async with self._lock:
             progress, lines = await trio.to_thread.run_sync(self.index.progress), list[LogLine]()
-            tip = (await self.employer.ledger().status()).executed
-            if progress.height < tip:
-                # A node executes a block before it has stored it. Until then, that block would look archived.
-                tip = min(tip, (await self.employer.ledger().block()).header.height)
             while progress.height < tip:
                 progress, receipts = await self._next_block(progress)
                 lines += await self._lines_in(receipts)
