@@ -156,6 +156,7 @@ def test_an_emergency_chart_refreshes_whole_and_is_one_review_at_each_hospital(h
     officer.renews_until(whole)
     opening = officer.page.get_by_role("listitem").filter(has_text=whole).filter(has_text=f"Physician, {B}")
     expect(opening.get_by_text("arrhythmia")).to_have_count(1)
+    expect(opening.locator("details li.heading")).to_have_count(opened[B] + 2)
     looks(officer, whole, "review")
     opening.get_by_label("Justified", exact=True).check()
     opening.get_by_label("Findings").fill("The ward confirms it.")

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { openingsOf, reasonsOf } from '../src/staff/openings'
+import { openingsOf, reasonsOf, recordLinesOf, totalOf } from '../src/staff/openings'
 
 const access = (hour: number, [organisation, person, pid] = [1, 1, 1]) => ({
   organisation: Uint8Array.of(organisation!),
@@ -28,4 +28,16 @@ test('an opening fits into one transaction', () => {
 test('an opening has each different reason once', () => {
   const opening = [1, 2, 1].map((one) => ({ reason: Uint8Array.of(one) }))
   expect(reasonsOf(opening)).toEqual([Uint8Array.of(1), Uint8Array.of(2)])
+})
+
+test('an opening lists the records of every access, and names an access whose records are unknown', () => {
+  const cases = [{ row: 'first', records: ['Allergy'] }, { row: 'second', records: [] }, { row: 'third', records: ['Note', 'Note'] }]
+  const listed = (some: typeof cases) => recordLinesOf(some, (row) => row).map((one) => one.text)
+  expect(listed(cases)).toEqual(['first', 'Allergy', 'second', 'third', 'Note', 'Note'])
+  expect(listed(cases.slice(0, 1))).toEqual(['Allergy'])
+})
+
+test('an opening has the number and the kinds of records of all its accesses', () => {
+  const rows = [{ records: 1, classes: ['allergy'] }, { records: 2, classes: ['note', 'allergy'] }]
+  expect(totalOf(rows)).toEqual({ records: 3, classes: ['allergy', 'note'] })
 })

@@ -33,7 +33,7 @@
         <div>
           {#if account}
             <KeptReason {account} reviews={all} />
-            <Case {account} pid={hex(one.pid)} which={hex(one.access)} omitsReason />
+            <Case {account} pid={hex(one.pid)} which={hex(one.access)} further={all.slice(1).map(({ access }) => hex(access))} omitsReason />
           {:else}
             <p>{told.reviews.access(records)} <code>{hex(one.pid)}</code>.</p>
             {#each reasonsOf(all) as commitment (hex(commitment))}<Reason {commitment} />{/each}

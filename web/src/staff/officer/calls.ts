@@ -34,7 +34,7 @@ export const OUTCOME_TONES = { allowed: 'success', emergency: 'danger', refused:
 export const employmentOf = (row: LogRow): string => [...row.role.split(', ').map(roleName), row.organisation].filter(Boolean).join(', ')
 export const patientOf = (number: string, name: string | null): string => (name ? `${name} (${number})` : number)
 
-export function recordsOf({ records, classes }: LogRow): string {
+export function recordsOf({ records, classes }: Pick<LogRow, 'records' | 'classes'>): string {
   const kinds = classes.map((one) => words.entry.classes[one]).join(', ')
   return records ? `${words.count(records)}${kinds && ': '}${kinds}` : told.log.none
 }
