@@ -36,6 +36,7 @@ from p2pledger.storage.files import (
     put_private,
     read_private,
     sync_folder,
+    write_failure,
 )
 from p2pledger.vault.objects import OBJECT_BYTES_MAX, ObjectStore, is_content
 
@@ -116,7 +117,7 @@ class Backups:
             partial.replace(one.path)
             sync_folder(folder)
         except OSError as error:
-            raise StoreError(f"backup {one.path} cannot be written: {error.strerror}") from error
+            raise StoreError(f"backup {one.path} cannot be written: {write_failure(error)}") from error
         create_private(self._key(one.set_id), encode(one))
         return one
 
@@ -211,12 +212,16 @@ class Backups:
 
 
 def _destroy(path: Path) -> None:
-    with suppress(FileNotFoundError):
+    try:
         with path.open("r+b") as file:
             file.write(secrets.token_bytes(path.stat().st_size))
             file.flush()
             os.fsync(file.fileno())
         path.unlink()
+    except FileNotFoundError:
+        pass
+    except OSError as error:
+        raise StoreError(f"the backup's key {path} cannot be destroyed: {write_failure(error)}") from error
     sync_folder(path.parent)
 
 

@@ -94,7 +94,7 @@ async def recheck_vault(
             names = await trio.to_thread.run_sync(erase_again, context, patients)
         try:
             await trio.to_thread.run_sync(_clean_backups, context, ledger.time.now_ms())
-        except StoreError as error:
+        except (StoreError, OSError) as error:  # The replicas must still delete their copies.
             failures.append(f"an old backup still has erased records: {error}")
     if names:
         try:

@@ -14,6 +14,12 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 
 _NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # O_NONBLOCK: a FIFO in its place must not hang us
+_READ_ONLY_ADVICE = "if a systemd unit runs this, add the folder to its ReadWritePaths="
+
+
+def write_failure(error: OSError) -> str:
+    """Say why a write has failed. To a service, every folder is read-only unless its unit names it."""
+    return f"{error.strerror}; {_READ_ONLY_ADVICE}" if error.errno == errno.EROFS else str(error.strerror)
 
 
 def make_folder(path: Path, mode: int = 0o700) -> None:
@@ -48,7 +54,8 @@ def check_data_folder(path: Path) -> None:
         state = "is not a folder" if os.path.lexists(folder) else "is missing"
         raise ConfigError(f"node.data = {str(path)!r}: {folder} {state}; is its volume mounted?")
     if not os.access(folder, os.W_OK | os.X_OK):
-        raise ConfigError(f"node.data = {str(path)!r}: user {os.geteuid()} cannot write to {folder}")
+        advice = f", which is read-only; {_READ_ONLY_ADVICE}" if os.statvfs(folder).f_flag & os.ST_RDONLY else ""
+        raise ConfigError(f"node.data = {str(path)!r}: user {os.geteuid()} cannot write to {folder}{advice}")
 
 
 def read_private(path: Path, bytes_max: int) -> bytes:
@@ -154,8 +161,9 @@ def _write_temporary(path: Path, data: bytes, mode: int = 0o600, *, is_synced: b
             if is_synced:
                 os.fsync(file.fileno())
     except OSError as error:
-        temporary.unlink(missing_ok=True)
-        raise StoreError(f"{path} cannot be written: {error.strerror}") from error
+        with suppress(OSError):  # On a read-only disk this fails even if there is no such file.
+            temporary.unlink()
+        raise StoreError(f"{path} cannot be written: {write_failure(error)}") from error
     return temporary
 
 

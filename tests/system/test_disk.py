@@ -7,10 +7,13 @@ from pathlib import Path
 import pytest
 
 from p2pledger.chain.block import Header
+from p2pledger.custodian.backup import Backups
 from p2pledger.node.home.home import Home
 from p2pledger.node.node import opened as opened_node
 from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.storage.files import check_data_folder
 from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.vault.objects import DirectoryStore
 from tests.alerts import shows
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, chain_of, commit_of, header
 from tests.system.conftest import sh
@@ -133,3 +136,23 @@ def test_a_disk_that_fills_up_is_worth_an_alert(small_disk: Path) -> None:
     with opened_node(Home.load(root, {"P2PLEDGER_NODE__FREE_MIB_MIN": "0"})) as node:
         node._readings.take()
         assert shows(node.metrics.registry, "DiskFillsUp")
+
+
+def test_a_read_only_folder_for_the_stores_comes_with_advice(small_disk: Path) -> None:
+    """That is how a folder looks to a service whose unit does not name it."""
+    sh("mount", "-o", "remount,ro", str(small_disk))
+    with pytest.raises(ConfigError, match=r"which is read-only; .* ReadWritePaths="):
+        check_data_folder(small_disk / "data")
+
+
+def test_read_only_folders_for_backups_and_their_keys_fail_with_advice(small_disk: Path, tmp_path: Path) -> None:
+    """An erasure handles StoreError, and goes on to the replicas. The key in the home stays, for the next attempt."""
+    store, backups = DirectoryStore(tmp_path / "vault"), Backups(tmp_path / "vault-backups")
+    old = backups.make(store, tmp_path / "backups", 1)
+    backups.copy_keys_to(small_disk / "keys")
+    new = backups.make(store, tmp_path / "backups", 2)
+    sh("mount", "-o", "remount,ro", str(small_disk))
+    for step in (lambda: backups.make(store, small_disk, 3), backups.update_key_copies, lambda: backups.drop(old)):
+        with pytest.raises(StoreError, match=r"Read-only file system; .* ReadWritePaths="):
+            step()
+    assert backups.sets() == [old, new]

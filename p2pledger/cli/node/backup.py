@@ -30,7 +30,7 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int, without_databa
 
     \b
     Example:
-      p2pledger node backup --to /backup/node-2027-01-31
+      p2pledger node backup --to /mnt/backup/node-2027-01-31
     """
     import os
 

@@ -76,7 +76,7 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
 
     \b
     Example:
-      p2pledger member take-over city.handover --to /srv/city \\
+      p2pledger member take-over city.handover --to /srv/p2pledger/city \\
           --listen 0.0.0.0:7433
     """
     from p2pledger.cli.node.resync import step_progress_bar

@@ -43,7 +43,7 @@ def create(connection: Connection, folder: Path) -> None:
 
     \b
     Example:
-      p2pledger vault backup create --to /backup/vault
+      p2pledger vault backup create --to /mnt/backup
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.machines import note_backup_keys
