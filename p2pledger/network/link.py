@@ -10,6 +10,7 @@ from typing import Protocol
 import trio
 
 from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.moved import names_of
 from p2pledger.network.budget import Rates, TokenBucket
 from p2pledger.network.deadline import MovableDeadline
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
@@ -278,3 +279,6 @@ class Link:
 
     def __repr__(self) -> str:
         return f"Link({short(self.node)}, dialed by {short(self.dialer)})"
+
+
+__getattr__ = names_of(__name__)
