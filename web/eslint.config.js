@@ -1,6 +1,7 @@
 import js from '@eslint/js'
 import svelte from 'eslint-plugin-svelte'
 import { defineConfig } from 'eslint/config'
+import globals from 'globals'
 import typescript from 'typescript-eslint'
 
 // For the whole repository: `python -m tests.lint` chooses the files.
@@ -16,5 +17,10 @@ export default defineConfig(
       'no-undef': 'off', // The type check knows the browser's and Node.js's globals.
       '@typescript-eslint/no-unused-vars': ['error', { argsIgnorePattern: '^_', ignoreRestSiblings: true }],
     },
+  },
+  {
+    files: ['**/*.{js,mjs,cjs,jsx}'], // These have no type check.
+    languageOptions: { globals: { ...globals.browser, ...globals.node } },
+    rules: { 'no-undef': 'error' },
   },
 )

@@ -3,6 +3,7 @@
 import re
 import subprocess
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 EXEMPT = Path("tests/lint/exempt.txt")
 _SUFFIXES = {
@@ -20,14 +21,13 @@ def exempt_names(root: Path) -> set[str]:
 
 
 class Sources:
-    """The files of a checkout that Git tracks or would offer to add."""
+    """The files of a checkout or an unpacked source archive that Git tracks or would offer to add."""
 
     def __init__(self, root: Path) -> None:
         self.root = root.resolve()
         self._exempt = exempt_names(root)
         self._folders = tuple(line for line in self._exempt if line.endswith("/"))
-        command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-        names = subprocess.run(command, cwd=root, stdout=subprocess.PIPE, text=True, check=True).stdout.split("\0")
+        names = _file_names(self.root)
         self.new = [name for name in sorted(set(names)) if not self.is_exempt(name) and (root / name).is_file()]
 
     def is_exempt(self, name: str) -> bool:
@@ -36,6 +36,16 @@ class Sources:
     def new_in(self, language: str) -> list[str]:
         """Return the files of a language that are not exempt."""
         return [name for name in self.new if _language_of(self.root / name) == language]
+
+
+def _file_names(root: Path) -> list[str]:
+    """List the files that are not ignored. An archive gets an empty repository, because one above it may ignore it."""
+    listing = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    with TemporaryDirectory() as empty:
+        if not (root / ".git").exists():
+            subprocess.run(["git", "init", "--quiet", "--bare", empty], check=True)
+            listing = [f"--git-dir={empty}", f"--work-tree={root}", *listing]
+        return subprocess.check_output(["git", *listing], cwd=root, text=True).split("\0")
 
 
 def _language_of(path: Path) -> str | None:

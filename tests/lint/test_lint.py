@@ -1,6 +1,7 @@
 """New files are checked in every language, old ones are not, and a tool that cannot run is a failure."""
 
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -40,6 +41,16 @@ def test_files_are_chosen_by_suffix_or_first_line_unless_they_are_exempt_or_igno
         "go": ["f.go"],
         "shell": ["a.sh", "env", "postinst"],
     }
+
+
+@pytest.mark.parametrize("outer", [None, {".gitignore": "dist/\n"}], ids=["alone", "ignored by a repository above"])
+def test_an_unpacked_source_archive_is_checked_like_a_clone(tmp_path, outer):
+    files = dict.fromkeys(["my tools/new.sh", "old.sh", "build/made.sh"], "") | {".gitignore": "build/\n"}
+    if outer:
+        checkout(tmp_path, outer)
+    archive = checkout(tmp_path / "dist" / "unpacked", files, exempt=["old.sh"])
+    shutil.rmtree(archive / ".git")
+    assert Sources(archive).new_in("shell") == ["my tools/new.sh"]
 
 
 def test_every_exempt_file_exists():
@@ -97,10 +108,10 @@ CRATE = {
 }
 MODULE = {"a/go.mod": "module a\n\ngo 1.24\n"}
 PLANTED = {
-    "javascript": ({}, "a/{}.mjs", "export const NAME = (a) => a == 1;\n", ["Prettier:", "eqeqeq"]),
+    "javascript": ({}, "a/{}.mjs", "export const NAME = (a) => a == b;\n", ["Prettier:", "eqeqeq", "no-undef"]),
     "rust": (CRATE, "a/src/{}.rs", "pub fn NAME(a: u8)->bool { a == a }\n", ["rustfmt:", "eq_op"]),
     "go": (MODULE, "a/{}.go", "package a\nfunc NAME(a int) { a = a }\n", ["gofmt:", "self-assignment"]),
-    "shell": ({}, "a/{}", "#!/bin/sh\necho $1\n", ["SC2086"]),
+    "shell": ({}, "-a b/{}", "#!/bin/sh\necho $1\n", ["SC2086"]),
 }
 """For each language: the project around a bad file, the file's path and text, and what the tools must say."""
 
@@ -128,3 +139,17 @@ def test_an_exempt_file_that_does_not_compile_fails_the_check(tmp_path, capsys, 
     files = project | {path.format("old"): old, path.format("new"): new}
     assert main([language], checkout(tmp_path, files, exempt=[path.format("old")])) == 1
     assert "absent" in capsys.readouterr().out
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("language", "files", "stray"),
+    [
+        ("rust", CRATE | {"a/src/lib.rs": '#[path = "b c.rs"]\npub mod b;\n', "a/src/b c.rs": "\n"}, "a/src/stray.rs"),
+        ("go", MODULE | {"a/a.go": "package a\n", "a/a_test.go": "package a\n"}, "a/a_windows.go"),
+    ],
+)
+def test_a_file_that_the_build_leaves_out_fails_the_check(tmp_path, capsys, language, files, stray):
+    assert main([language], checkout(tmp_path, files | {stray: {"rust": "\n", "go": "package a\n"}[language]})) == 1
+    finding, _verdict = capsys.readouterr().out.splitlines()
+    assert f"cannot check {stray}," in finding

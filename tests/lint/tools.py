@@ -67,6 +67,7 @@ CLIPPY = Tool(
 RUSTFMT = Tool("rustfmt", ("rustfmt", "--edition=2024"), _GET_RUST)
 # Most of the time goes into compiling the standard library, which is faster without optimisation.
 GO_VET = Tool("go vet", ("go", "vet", "-json", "-gcflags=all=-N -l -dwarf=false", "./..."), _GET_GO)
+GO_LIST = Tool("go list", ("go", "list", "-json=Dir,GoFiles,CgoFiles,TestGoFiles,XTestGoFiles", "./..."), _GET_GO)
 GOFMT = Tool("gofmt", ("gofmt",), _GET_GO)
 
 
@@ -92,12 +93,12 @@ def prettier(sources: Sources) -> Iterator[str]:
 def eslint(sources: Sources) -> Iterator[str]:
     tool = _npm_tool("ESLint", "eslint/bin/eslint.js", f"--config={WEB / 'eslint.config.js'}", "--max-warnings=0")
     if names := sources.new_in("javascript"):
-        yield from tool.findings(names, sources.root)
+        yield from tool.findings(["--", *names], sources.root)
 
 
 def shellcheck(sources: Sources) -> Iterator[str]:
     if names := sources.new_in("shell"):
-        yield from SHELLCHECK.findings(names, sources.root)
+        yield from SHELLCHECK.findings(["--", *names], sources.root)
 
 
 def rustfmt(sources: Sources) -> Iterator[str]:
@@ -109,13 +110,40 @@ def gofmt(sources: Sources) -> Iterator[str]:
 
 
 def clippy(sources: Sources) -> Iterator[str]:
+    compiled: set[Path] = set()
     for crate in _projects(sources, "rust", "Cargo.toml"):
-        yield from clippy_findings(CLIPPY.run([], crate).stdout, _exempt_below(sources, crate))
+        output = CLIPPY.run([], crate).stdout
+        compiled.update(_compiled_rust(output, crate))
+        yield from clippy_findings(output, _exempt_below(sources, crate))
+    for name in _left_out(sources, "rust", compiled):
+        yield f"clippy cannot check {name}, because its crate does not compile it. Declare it with `mod`."
 
 
 def go_vet(sources: Sources) -> Iterator[str]:
+    compiled: set[Path] = set()
     for module in _projects(sources, "go", "go.mod"):
         yield from vet_findings(GO_VET.run([], module).stdout, _exempt_below(sources, module))
+        for package in _json_values(GO_LIST.run([], module).stdout):
+            folder = Path(package.pop("Dir"))
+            compiled.update(folder / name for names in package.values() for name in names)
+    for name in _left_out(sources, "go", compiled):
+        yield f"go vet cannot check {name}, because its path or a build constraint excludes it from the build."
+
+
+def _compiled_rust(output: str, crate: Path) -> Iterator[Path]:
+    """Yield the crate's source files that the compiler has read, from the dependency files beside its products."""
+    for event in _json_values(output):
+        if event["reason"] == "compiler-artifact" and Path(event["manifest_path"]).parent == crate:
+            yield Path(event["target"]["src_path"])
+            for product in (Path(name) for name in event["filenames"] if name.endswith(".rmeta")):
+                rules = product.with_name(f"{product.stem.removeprefix('lib')}.d").read_text("utf-8").splitlines()
+                yield from (crate / rule[:-1].replace("\\ ", " ") for rule in rules if rule.endswith(".rs:"))
+
+
+def _left_out(sources: Sources, language: str, compiled: set[Path]) -> list[str]:
+    """Return the new files of a language that are not among the compiled ones."""
+    resolved = {path.resolve() for path in compiled}
+    return [name for name in sources.new_in(language) if (sources.root / name).resolve() not in resolved]
 
 
 def clippy_findings(output: str, is_exempt: Callable[[str], bool]) -> list[str]:
