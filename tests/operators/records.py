@@ -8,6 +8,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from tests.hospital.two_machines.patients import chart_of, first_records, observation
+from tests.operators.members import EXCHANGE
 from tests.orders.processes import note, until
 
 UPSTREAM = "http://fhir.internal:8080/fhir"
@@ -17,12 +18,24 @@ _DESK = Path("/srv/desk")
 _AT = '--at "City Hospital"'
 
 
+class _Desk:
+    """A folder for the test's own commands. The operator's shell stays where the guides have left it."""
+
+    def __init__(self, host):
+        self._host, self.path = host, host.path
+        host.succeed(f"install -d -o p2pledger -m 700 {_DESK}")
+
+    def succeed(self, command):
+        return self._host.succeed(f"(cd {_DESK} && {command})")
+
+
 class Records:
     """Bob reads from a laptop that knows one other member's node. Dr Weber signs in at City Hospital's gateway."""
 
-    def __init__(self, desk, laptop, issuer):
-        self._desk, self._laptop, self._issuer = desk, laptop, issuer
-        desk.succeed(f"install -d -o p2pledger -m 700 {_DESK} && cp genesis.signed {_DESK} && cd {_DESK}")
+    def __init__(self, host, laptop, issuer):
+        self._laptop, self._issuer, self._batches = laptop, issuer, {}
+        self._desk = desk = _Desk(host)
+        host.succeed(f"cp {EXCHANGE}/genesis.signed {_DESK}")
         self._pid, bob = self._register("ann", "patient"), self._register("bob", "practitioner")
         desk.path(_DESK / "identifiers.csv").write_text(f"system,value,pid\n{UPSTREAM},ann,{self._pid}\n")
         terms = "--actor 'organisation:City Hospital' --purpose TREAT --everything --for 1d"
@@ -31,7 +44,7 @@ class Records:
         desk.succeed(f"p2pledger consent grant --wallet ann.wallet {_AT} {terms} --to ann.consent --yes")
         desk.succeed("p2pledger identity import-identifiers identifiers.csv")
         desk.succeed("p2pledger gateway store-cards /var/lib/p2pledger-gateway ann.consent")
-        self._give_bob("genesis.signed", "bob.wallet", "ann.consent")
+        self._to_laptop("genesis.signed", "bob.wallet", "ann.consent")
         laptop.succeed("export P2PLEDGER_GENESIS=genesis.signed P2PLEDGER_NODES=ledger.hill.example:7421")
 
     def _register(self, name, kind):
@@ -41,7 +54,7 @@ class Records:
         desk.succeed(f"p2pledger tx sign {name}.draft --to {name}.signed")
         return re.search(r"did=(\w+)", desk.succeed(f"p2pledger tx submit {name}.signed"))[1]
 
-    def _give_bob(self, *files):
+    def _to_laptop(self, *files):
         for file in files:
             shutil.copy(self._desk.path(_DESK / file), self._laptop.path("/srv/admin"))
 
@@ -50,9 +63,21 @@ class Records:
         entry = {"resource": {**observation("ann", name), "id": name}}
         bundle = {"resourceType": "Bundle", "type": "collection", "entry": [entry]}
         self._desk.path(_DESK / f"{name}.json").write_text(json.dumps(bundle))
-        self._desk.succeed(f"p2pledger record ingest {name}.json --patient ann.patient")
+        ingested = self._desk.succeed(f"p2pledger record ingest {name}.json --patient ann.patient --output json")
+        self._batches[name] = re.search(r'"batch": ?"(\w{32})"', ingested)[1]
         self._desk.succeed(f"p2pledger record index {self._pid} --to {name}.index")
-        self._give_bob(f"{name}.index")
+        self._to_laptop(f"{name}.index")
+
+    def decide_erasure(self, name, host):
+        """Let the chain list a record as erased, but leave it in the vault and its backups, as a restore can."""
+        desk, record = _Desk(host), f"{self._batches[name]}/0"
+        self._to_laptop("ann.wallet")
+        asked = self._laptop.succeed(
+            f"p2pledger erase request --wallet ann.wallet {_AT} --record {record} --letter letter"
+        )
+        erasure = re.search(r"erasure (\w{32})", asked)[1]
+        shutil.copyfile(self._laptop.path("/srv/admin/letter"), desk.path(_DESK / "letter"))
+        desk.succeed(f"p2pledger erase decide {erasure} --letter letter")
 
     def from_vault(self, name):
         """Read all records in that record's index, and return their values."""

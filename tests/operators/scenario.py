@@ -19,7 +19,7 @@ from tests.operators.hosts import ROOT, Host
 from tests.operators.members import HOME, NAMES, Operator
 from tests.operators.pages import unused_blocks
 from tests.operators.records import CHART, Records
-from tests.orders.processes import Daemon, note
+from tests.orders.processes import Daemon, note, until
 
 _ADDRESSES = {
     **{f"ledger.{member}.example": f"10.0.0.{number}" for number, member in enumerate(NAMES, start=1)},
@@ -86,6 +86,7 @@ def follow_the_guides(region):
     restore_vault_alone(city)
     for operator in (city, others[0]):
         procedures.await_doctor(operator)
+    repeat_erasure(city, records)
 
 
 def found(city, others):
@@ -93,6 +94,8 @@ def found(city, others):
     procedures.assemble_genesis(city, others)
     procedures.sign_genesis(city, others)
     procedures.start_nodes([city, *others])
+    for operator in (city, *others):
+        operator.host.succeed("cd /srv/admin")  # The other pages must not depend on this page's working directory.
 
 
 def set_up(city, others):
@@ -163,6 +166,21 @@ def restore_vault_alone(city):
 
     procedures.back_up_vault(city, lose_vault)
     assert vault_of(city) == stored
+
+
+def repeat_erasure(city, records):
+    """The vault service, confined by its unit, must replace the backups and their keys at the other site."""
+    host = city.host
+
+    def files():
+        return {*host.path("/mnt/backup").rglob("*.p2pb")}, {*host.path("/mnt/other-site/keys").iterdir()}
+
+    before, log = files(), host.path("/run/units/p2pledger-vault.service.log")
+    records.decide_erasure(LATE, host)
+    host.succeed("systemctl restart p2pledger-vault")
+    until(lambda: "erasures_repeated" in log.read_text(), "the vault service repeats the erasure")
+    for old, new in zip(before, files(), strict=True):
+        assert old - new and new - old, log.read_text()[-1500:]
 
 
 def vault_of(operator):

@@ -33,6 +33,11 @@ def related(unit, relation):
     return [other for line in settings_of(unit)[relation] for other in line.split() if (UNITS / other).exists()]
 
 
+def writable_paths(settings):
+    """Return the paths in ReadWritePaths. One that starts with a hyphen is ignored if it is missing at the start."""
+    return [path for line in settings["ReadWritePaths"] for path in line.split()]
+
+
 def named(pattern):
     found = [path.name for path in UNITS.glob(pattern if "." in pattern or "*" in pattern else f"{pattern}.service")]
     return found or sys.exit(f"Unit {pattern} not found.")
@@ -75,6 +80,10 @@ def confined(command, settings):
     script = [f"mount --bind /var/lib/{one} /var/lib/{one}" for one in settings["StateDirectory"]]
     script += [f"mount -t tmpfs -o mode=0 none {one.removeprefix('-')}" for one in settings["InaccessiblePaths"]]
     script += [f"mount -o remount,bind,ro {one}" for one in _WRITABLE]
+    for one in writable_paths(settings):
+        if not one.startswith("-") or os.path.exists(one[1:]):
+            path = one.removeprefix("-")
+            script += [f"mount --rbind {path} {path}", f"mount -o remount,bind,rw {path}"]
     script += [f"cd {one}" for one in ["/", *settings["WorkingDirectory"]]]
     account = ["setpriv", "--reuid", *settings["User"], "--regid", *settings["Group"], "--clear-groups"]
     return ["unshare", "--mount", "sh", "-ec", "\n".join([*script, f"exec {shlex.join(account)} {command}"])]

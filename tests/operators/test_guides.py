@@ -1,14 +1,16 @@
 """The guides for founding, setting up, backing up, restoring and moving a member work as they are written."""
 
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.guide import Guide
-from tests.operators import procedures
+from tests.operators import procedures, systemctl
 from tests.operators.hosts import ROOT
-from tests.operators.pages import FOLLOWED, WHOLE_PAGES
+from tests.operators.pages import FOLLOWED, MOVING, WHOLE_PAGES
 
 __all__ = ["procedures"]  # Its functions register the sections that they follow.
 
@@ -31,3 +33,22 @@ def test_each_followed_section_has_the_blocks_that_its_function_expects():
 def test_no_code_block_is_left_out(page):
     """Fence a new block, and use it in procedures.py. The long test fails if a block is never used."""
     assert Guide(page).count_blocks() == sum(len(names) for (other, _), names in FOLLOWED.items() if other == page)
+
+
+def test_the_vault_service_may_write_wherever_the_manual_puts_backups_and_their_keys():
+    """It replaces them when it repeats an erasure."""
+    allowed = [
+        one.removeprefix("-") for one in systemctl.writable_paths(systemctl.settings_of("p2pledger-vault.service"))
+    ]
+    manual = "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+    options = " ".join(re.findall(r"p2pledger (?:member|vault) (?:backup|restore) (.*)", manual))
+    folders = set(re.findall(r"--(?:to|keys) (/[\w/-]+)", options))
+    assert {"/mnt/backup", "/mnt/other-site/keys"} <= folders
+    assert [one for one in folders if not any(map(Path(one).is_relative_to, allowed))] == []
+
+
+def test_a_move_disables_every_unit_on_the_old_machine():
+    """Otherwise a reboot would start a second copy of the service."""
+    (command,) = re.findall(r"systemctl disable (.*)", Guide(MOVING).section("Move to another machine"))
+    words = subprocess.check_output(["bash", "-c", f"echo {command}"], text=True).split()
+    assert {unit for word in words for unit in systemctl.named(word)} == {one.name for one in systemctl.UNITS.iterdir()}
