@@ -188,7 +188,7 @@ class ChartLists:
                 parts = []
             elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
                 sample = await self._parts(preview, replace(chart, entries=chart.entries[:1]))
-                parts = [replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
+                parts = [structs.replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
             else:
                 parts = await self._parts(preview, chart)
 
