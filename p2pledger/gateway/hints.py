@@ -96,15 +96,30 @@ class Hints:
         """Return the hints that any gateway has for these keys. Raise NO_STORE if one is unknown in an outage."""
         memory = self._memory_of(table)
         own = {key: memory[key] for key in keys if key in memory}
-        asked = [key for key in keys if key not in own or not (table.is_constant or own[key].number > self._saved)]
+        is_known = [] if table.combine else [x for x in own if table.is_constant or own[x].number > self._saved]
+        asked = [*{*keys}.difference(is_known)]
         stored = await self._ask(table, asked)
         if stored is None and len(own) < len({*keys}):
             raise RequestError(NO_STORE, "the store of hints does not answer")
+        found = {key: entry.hint for key, entry in own.items()} | (stored or {})
         for key, hint in (stored or {}).items():
             entry = memory.get(key)
-            if entry is own.get(key) and (entry is None or entry.hint != hint):  # Not noted anew in the meantime.
+            if entry is not None and table.combine is not None:  # Either side may lack what the other has.
+                found[key] = table.combine(entry.hint, hint)
+                memory[key] = replace(entry, hint=found[key])
+            elif entry is own.get(key) and (entry is None or entry.hint != hint):  # Not noted anew in the meantime.
                 memory[key] = _Entry(hint)
-        return {key: entry.hint for key, entry in own.items()} | (stored or {})
+        return found
+
+    def own(self, table: HintTable, keys: Collection[Key]) -> dict[Key, Hint]:
+        """Return the hints that this process has for these keys."""
+        memory = self._memory_of(table)
+        return {key: memory[key].hint for key in keys if key in memory}
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the store does not answer, so that other gateways may know more than this one."""
+        return self._is_down
 
     async def save_always(self) -> None:
         """Write the hints as they are noted, and find out when an outage has ended. Runs until cancelled."""

@@ -13,7 +13,7 @@ FHIR_JSON = "application/fhir+json"
 _ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
 IssueType: TypeAlias = Literal[
     "invalid", "conflict", "login", "forbidden", "not-found", "not-supported", "too-costly", "throttled", "transient",
-    "timeout", "exception", "suppressed",
+    "timeout", "exception", "suppressed", "multiple-matches",
 ]  # fmt: skip
 
 

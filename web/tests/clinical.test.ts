@@ -186,7 +186,7 @@ test.each([['', true], ['https://own.example/fhir/', true], ['https://other.exam
     ],
   }
   const bundleOf = (resources: Json[] = []) => ({ entry: resources.map((resource) => ({ fullUrl: `https://own.example/fhir/${resource.resourceType}/${resource.id}`, resource })) })
-  const get = async (target: string) => ({ status: 200, body: target === 'Binary/7' ? { resourceType: 'Binary', data: btoa('letter') } : bundleOf(found[target.split('?')[0]!]) })
+  const get = async (target: string) => ({ status: 200, body: target === 'Binary/7?patient=p' ? { resourceType: 'Binary', data: btoa('letter') } : bundleOf(found[target.split('?')[0]!]) })
   const chart = await chartOf(new GatewaySource('A', get, 'p', () => 'full'))
   const content = await attachmentsOf(chart.of('letters')[0]!)[0]!.open()
   expect([content && textOf(content), chart.of('medicines')[0]!.title]).toEqual(isOwn ? ['letter', 'Apixaban'] : [null, 'As displayed'])

@@ -59,7 +59,7 @@ class RecordOperations:
     async def _document(self, request: Request) -> HttpReply:
         identifier, query = valid_id(request.path_params["id"]), await self.authenticate(request, "Composition", "r")
         for name, value in await arguments_of(request):
-            if name not in _ABOUT_THE_FORMAT and (name, value) != ("persist", "false"):
+            if name not in _ABOUT_THE_FORMAT and not query.names_chart(name) and (name, value) != ("persist", "false"):
                 raise unsupported(name)
         return composed_reply(self.reads.urls, await self.reads.document(query, identifier), query.now_ms)
 
@@ -76,7 +76,7 @@ class RecordOperations:
             raise no_operation("meta")
         query = await self.authenticate(request, kind, "r")
         for name, _ in await arguments_of(request):
-            if name not in _ABOUT_THE_FORMAT:
+            if name not in _ABOUT_THE_FORMAT and not query.names_chart(name):
                 raise unsupported(name)
         return meta_reply(self.reads.urls, await self.reads.read(query, kind, identifier))
 

@@ -239,6 +239,7 @@ class FhirApi:
             may_lease=only_reads,
             cosigner=cosigner,
             may_share_lookups=only_reads,
+            chart=_named_chart(request),
         )
 
     async def _cosigner(self, request: Request, kind: str | None, permission: Permission) -> Bearer | None:
@@ -283,6 +284,12 @@ class FhirApi:
             if failure.fault is not NOT_ENROLLED:
                 raise
             return None
+
+
+def _named_chart(request: Request) -> str | None:
+    """Return the patient whom a request for one record names, to tell records with the same id apart."""
+    named = request.query_params.get("patient", "") if "id" in request.path_params else ""
+    return named.removeprefix("Patient/") or None
 
 
 def _header_text(request: Request, name: str) -> str | None:

@@ -35,6 +35,8 @@ class RecordQuery:
     """The colleague whose token came in the `Cosigner-Authorization` header."""
     may_share_lookups: bool = False
     """Whether labels may rest on the caller's lookups of the last second. Those that a write depends on never do."""
+    chart: str | None = None
+    """The patient in whose chart a read by id is to look, if the request says. Only vaults need to be told."""
 
     @property
     def named_purpose(self) -> str | None:
@@ -48,6 +50,10 @@ class RecordQuery:
     def is_about(self, patient: str) -> bool:
         """Return whether the token allows requests about this patient."""
         return self.caller.patient in (None, patient)
+
+    def names_chart(self, parameter: str) -> bool:
+        """Return whether this is the parameter that `chart` was taken from."""
+        return parameter == "patient" and self.chart is not None
 
     def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
         """Return the identity and purpose for access requests.

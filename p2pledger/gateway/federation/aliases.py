@@ -66,9 +66,10 @@ class Aliases:
         for element in objects_in(resource):
             if isinstance(element.get("reference"), str):
                 element["reference"] = self._reference(element["reference"], theirs, patient)
-            attached = target_of(element.get("url"), self.base)
+            address, *chart = str(element.get("url")).partition("?patient=")  # A vault's link may name its chart.
+            attached = target_of(address if self.base is None else element.get("url"), self.base)
             if attached is not None:
-                element["url"] = f"{attached[0]}/{self.alias(attached[1])}"
+                element["url"] = f"{attached[0]}/{self.alias(attached[1])}{''.join(chart)}"
         if isinstance(resource.get("id"), str):
             meta = resource.setdefault("meta", {}) if self.base is not None else None
             if isinstance(meta, dict):

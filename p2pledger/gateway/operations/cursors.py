@@ -52,7 +52,7 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     def self_parameters(self) -> tuple[tuple[str, str], ...]:
         """The parameters that were applied, for the `self` link."""
         used = (*self.parameters, *self.joins, *self.includes, *self.subset)
-        if self.path[-1] == "$everything" and self.patient is not None:
+        if self.path[-1] == "$everything" and self.path[0] == "Patient" and self.patient is not None:
             since = (("_since", value.removeprefix("ge")) for name, value in self.parameters if name == "_lastUpdated")
             return (*since, *(one for one in self.parameters if one[0] != "_lastUpdated"), *self.subset)
         if self.patient is None:

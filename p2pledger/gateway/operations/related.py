@@ -125,6 +125,7 @@ class RelatedRecords:
             found = await self._patients(patient, ids, filters)
         else:
             found = await self._in_chart(kind, patient, [*filters_for(ids), *filters]) if ids else Related()
+            found = _preferring_chart(patient, found)
         shared = await self.equipment(referrers, kind, _missing(ids, found), filters)
         found = Related.of(found, shared)
         if not (left := _missing(ids, found)):
@@ -245,6 +246,12 @@ class RelatedRecords:
     def _source_of(self, kind: str) -> str | None:
         served = self.interface.types.get(kind)
         return "chart" if not kind else None if served is None else served.source
+
+
+def _preferring_chart(patient: str, found: Related) -> Related:
+    """Leave out a merged chart's record if the referrers' own chart has one with that id, as it can in a vault."""
+    own = {name_of(one.item) for one in found.records if one.patient == patient}
+    return replace(found, records=[x for x in found.records if x.patient == patient or name_of(x.item) not in own])
 
 
 def _missing(ids: Sequence[str], found: Related) -> list[str]:

@@ -154,13 +154,15 @@ class SearchPages(Value, frozen=True):
 
     async def encounter(self, identifier: str, given: Parameters) -> ReleasedPage:
         """Return the first page of everything that belongs to an encounter, as far as the reader may see it."""
-        _require_only(given, ("_type", *_ABOUT_THE_PAGE))
+        _require_only([x for x in given if not self.query.names_chart(x[0])], ("_type", *_ABOUT_THE_PAGE))
         named = tuple(dict.fromkeys(one for name, value in given if name == "_type" for one in value.split(",")))
         if not all(one in self.interface.types for one in named):
             raise RequestError(_UNKNOWN_TYPE)
         types = tuple(("_type", one) for one in named)
         first = self._first(("Encounter", identifier, "$everything"), ("Encounter",), None, types, count_in(given))
-        return await self._page(replace(first, subset=subset_in(given), start=offset_in(given)))
+        return await self._page(
+            replace(first, patient=self.query.chart, subset=subset_in(given), start=offset_in(given))
+        )
 
     async def docref(self, given: Parameters) -> ReleasedPage:
         """Answer US Core's `$docref` from stored documents: those about care in a period, or else the current ones."""
@@ -175,10 +177,12 @@ class SearchPages(Value, frozen=True):
 
     async def history(self, resource_type: str, identifier: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a record's versions."""
-        _require_only(given, ("_since", *_ABOUT_THE_PAGE))
+        _require_only([x for x in given if not self.query.names_chart(x[0])], ("_since", *_ABOUT_THE_PAGE))
         since = tuple(("_since", value) for value in _since(given))
         first = self._first((resource_type, identifier, "_history"), (resource_type,), None, since, count_in(given))
-        return await self._page(replace(first, subset=subset_in(given), start=offset_in(given)))
+        return await self._page(
+            replace(first, patient=self.query.chart, subset=subset_in(given), start=offset_in(given))
+        )
 
     async def next_page(self, sealed: str) -> ReleasedPage:
         """Return the page that a `next` link names."""
@@ -256,7 +260,8 @@ class SearchPages(Value, frozen=True):
             return await self._versions(cursor, part)
         if (cursor.path[0], cursor.path[-1]) == ("Encounter", "$everything"):
             named = [value for _, value in cursor.parameters]
-            return await around_encounter(self._no_includes(), cursor.path[1], named, part)
+            included = replace_field(self._no_includes(), query=replace_field(self.query, chart=cursor.patient))
+            return await around_encounter(included, cursor.path[1], named, part)
         if cursor.path[-1] == LAST_N and cursor.patient is not None:
             *filters, (_, most) = cursor.parameters
             found = await self.records.search(self.query, cursor.types, cursor.patient, filters, WHOLE)
@@ -291,7 +296,7 @@ class SearchPages(Value, frozen=True):
         return await JoinedSearch(related, cursor.patient, cursor.must_be_whole).page(criteria, sort, keys, part)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
-        page = await self.records.history(self.query, *cursor.path[:2])
+        page = await self.records.history(replace_field(self.query, chart=cursor.patient), *cursor.path[:2])
         if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in page.items):
             raise RequestError(_NO_LAST_UPDATED)
         since = LocalSearch.of(cursor.types[0], [("_lastUpdated", f"ge{value}") for _, value in cursor.parameters])
@@ -310,7 +315,7 @@ class SearchPages(Value, frozen=True):
         included = self._no_includes()
         if cursor.includes and matches:
             await included.add(cursor.includes, matches, cursor.patient)
-        is_chart = cursor.path[-1] == "$everything" and is_first and cursor.count > 0
+        is_chart = (cursor.path[0], cursor.path[-1]) == ("Patient", "$everything") and is_first and cursor.count > 0
         if is_chart and cursor.patient is not None and "Patient" not in cursor.types and self._covered(["Patient"]):
             await included.add_by_id(matches, [("Patient", cursor.patient)], cursor.patient)  # R4 always returns it.
         if cursor.directory:

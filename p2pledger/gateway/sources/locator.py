@@ -3,11 +3,12 @@
 A location only tells a source what to fetch. Whether the record may be shown is decided afresh on every read.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.hints import Hint, Hints, HintTable
+from p2pledger.http.errors import RequestError
 
 _LIFETIME_S = 12 * 3600
 _RECENT_CHARTS_MAX = 16
@@ -27,6 +28,7 @@ def _latest_visits(new: Hint, old: Hint) -> Hint:
 
 _LOCATIONS = HintTable("locations", _LIFETIME_S, texts_max=600_000)
 _RECENT_CHARTS = HintTable("recent charts", _LIFETIME_S, texts_max=100_000, combine=_latest_visits)
+_CHARTS_WITH_ID = HintTable("charts with id", _LIFETIME_S, texts_max=300_000, combine=_latest_visits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,25 @@ class Locator:
         """Return the known locations of these records."""
         found = await self.hints.find(_LOCATIONS, [(self.source, query.caller.subject, name) for name in names])
         return {key[-1]: Location(*hint) for key, hint in found.items()}
+
+    def note_ids(self, query: RecordQuery, patient: str, names: Iterable[str]) -> None:
+        """Add a chart to those in which the caller has met each `Type/id`, where an id is not unique."""
+        visit = (f"{query.now_ms // _PERIOD_MS} {patient}",)
+        self.hints.note(_CHARTS_WITH_ID, {(self.source, query.caller.subject, name): visit for name in names})
+
+    async def charts_with(self, query: RecordQuery, names: Collection[str]) -> dict[str, list[str]]:
+        """Return the charts in which the caller has met each name, the latest first. See also `is_complete`."""
+        keys = [(self.source, query.caller.subject, name) for name in names]
+        try:
+            found = await self.hints.find(_CHARTS_WITH_ID, keys)
+        except RequestError:
+            found = self.hints.own(_CHARTS_WITH_ID, keys)
+        return {key[-1]: [visit.partition(" ")[2] for visit in visits] for key, visits in found.items()}
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the last lookup had the knowledge of all gateways."""
+        return not self.hints.is_down
 
     def note_chart(self, query: RecordQuery, purpose: str, patient: str) -> None:
         """Remember that the caller has opened a chart."""

@@ -29,6 +29,7 @@ from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.http.errors import RequestError
 
 
@@ -91,7 +92,9 @@ class MergedReader:
         """Return the directory records with these ids, whichever source has them."""
         own = [one for one in ids if self._source_of(one) is None]
         ours = await self.own.records.referenced(query, referrers, resource_type, own, filters)
-        theirs = await self._other_directories(query, resource_type, [("_id", ",".join(ids))])
+        charts = {one.patient for one in referrers}
+        in_chart = replace(query, chart=charts.pop() if len(charts) == 1 else None)
+        theirs = await self._other_directories(in_chart, resource_type, [("_id", ",".join(ids))])
         if theirs and filters:
             theirs = LocalSearch.of(resource_type, filters).results(theirs, lambda one: one.item.resource)
         is_cut = len(own) < len(ids) and resource_type in DIRECTORY and resource_type not in CORE_DIRECTORY
@@ -105,7 +108,8 @@ class MergedReader:
         ours = self.own.records
         if query.caller.is_patient or tuple(resource_types) == ("Patient",):
             return await ours.search(query, resource_types, patient, parameters, part)
-        if len(resource_types) == 1 and (theirs := await self._other_directories(query, resource_types[0], parameters)):
+        kind, in_chart = resource_types[0], replace(query, chart=patient)
+        if len(resource_types) == 1 and (theirs := await self._other_directories(in_chart, kind, parameters)):
             shown = await ours.search(query, resource_types, patient, parameters, WHOLE)  # This is vault mode.
             return gate.select_granted(query, [*shown.records, *theirs], part).with_warnings(shown.warnings)
         ranking = Ranking.of(resource_types[0], ",".join(value for name, value in parameters if name == "_sort"))
@@ -181,7 +185,8 @@ class MergedReader:
         for name, location in (await self.locator.find_all(query, wanted)).items():
             if location.referrer or not is_attached:
                 kind, _, identifier = (location.referrer or name).partition("/")
-                searches[location.patient, kind].add(identifier)
+                if (patient := await _chart_with(query, source, name, location)) is not None:
+                    searches[patient, kind].add(identifier)
         found = dict[str, GrantedRecord]()
         for (patient, kind), names in sorted(searches.items()):
             search = ChartSearch(query, (kind,), patient, [("_id", ",".join(sorted(names)))])
@@ -199,6 +204,14 @@ def upstream_source(records: RecordSource) -> OverlayReader | None:
     """Return the source for our own upstream server, which alone can be searched across patients, if there is one."""
     own = records.own.records if isinstance(records, MergedReader) else records
     return own if isinstance(own, OverlayReader) else None
+
+
+async def _chart_with(query: RecordQuery, source: ChartSource, name: str, last_seen: Location) -> str | None:
+    """Return the patient in whose chart to read another source's record. In a vault, several can have its id."""
+    if not isinstance(source.records, VaultReader) or source.aliases is None:
+        return last_seen.patient
+    kind, _, alias = name.partition("/")
+    return query.chart or await source.records.chart_meant(query, kind, await source.aliases.original(alias) or "")
 
 
 async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice]]) -> list[SourceAnswer]:
@@ -228,5 +241,6 @@ def _require_access(answers: Sequence[SourceAnswer]) -> None:
 
 
 def _referred_to(item: ExtractedResource) -> list[str]:
-    targets = (target_of(one, None) for member in ("reference", "url") for one in addresses_in(item.resource, member))
+    addresses = (one for member in ("reference", "url") for one in addresses_in(item.resource, member))
+    targets = (target_of(one.partition("?patient=")[0], None) for one in addresses)
     return ["/".join(target) for target in targets if target is not None]

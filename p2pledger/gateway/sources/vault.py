@@ -32,11 +32,12 @@ from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.ranking import Rank, clinical_rank, date_text
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
-from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
-from p2pledger.gateway.sources.vault_links import VaultLinks, source_server
+from p2pledger.gateway.sources.vault_ids import ChartChoice, Holding, Listed, linked_files, with_chart_in_links
+from p2pledger.gateway.sources.vault_links import VaultLinks, server_in_chart, source_server
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -141,13 +142,15 @@ class VaultReader:
     async def _versions(self, query: RecordQuery, resource_type: str, identifier: str, which: str = "") -> Page:
         """Return the latest version of a record, the version `which`, or all versions for `*`."""
         requester = await self._requester(query)
-        async with aclosing(self._patients_with(query, requester, [resource_type], identifier)) as patients:
+        async with aclosing(
+            self._patients_with(query, requester, resource_type, identifier, which.strip("*"))
+        ) as patients:
             async for patient in patients:
                 for one in (await self._readable(query, requester, patient))[0]:
                     if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
                         page = await self._open_versions(query, requester, patient, one, which)
                         if page.records:
-                            return self._remember(query, page)
+                            return await self._remember(query, requester, page)
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
@@ -163,10 +166,9 @@ class VaultReader:
 
     async def _file(self, query: RecordQuery, identifier: str) -> Page:
         requester = await self._requester(query)
-        kinds = ("Binary", "DocumentReference")  # A file that was stored by itself is listed as its document.
         open_records, is_within_limits = partial(self.sessions.open, requester), partial(gate.is_within_limits, query)
         source = partial(source_server, requester)
-        async with aclosing(self._patients_with(query, requester, kinds, identifier)) as patients:
+        async with aclosing(self._patients_with(query, requester, "Binary", identifier)) as patients:
             async for patient in patients:
                 readable = (await self._readable(query, requester, patient))[0]
                 files = VaultFiles(readable, open_records, source, is_within_limits, self.file_space)
@@ -177,50 +179,77 @@ class VaultReader:
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
+    async def chart_meant(self, query: RecordQuery, kind: str, identifier: str) -> str | None:
+        """Return the patient in whose chart `read` would look first. Raise what that does for an ambiguous id."""
+        async with aclosing(self._patients_with(query, await self._requester(query), kind, identifier)) as patients:
+            return await anext(patients, None)
+
     async def _patients_with(
-        self, query: RecordQuery, requester: Requester, kinds: Sequence[str], identifier: str
+        self, query: RecordQuery, requester: Requester, kind: str, identifier: str, version: str = ""
     ) -> AsyncGenerator[str, None]:
-        """Yield the patients in whose charts to look for a record of one of these types, which its id does not tell.
-
-        Charts from different servers can use the same id, so the chart in which the reader has last met it comes first.
-        A file does not say whose it is, so another patient's must not stand in for one that this chart lacks or hides.
-
-        A guess must not write to a patient's log, so a chart that is not open here is yielded only if its custodian
-        lists the record. Raises NO_STORE at the end if the database might have known more.
-        """
-        if query.caller.patient is not None or "Patient" in kinds:
+        """Yield the patient in whose chart to look for a record, which its id does not tell. See `vault_ids`."""
+        if query.caller.patient is not None or kind == "Patient":
             yield query.caller.patient or identifier
             return
-
-        async def listed(custodian: CustodianClient, pid: bytes) -> list[bool]:
-            records = await self.sessions.listed(requester, custodian, pid)
-            return [one.resource_type in kinds and one.resource_id == identifier for one in records]
-
-        async def may_open(patient: str) -> bool:
-            return patient in opened or any((await self._ask_vaults(query, requester, patient, listed))[0])
-
-        listing = [x for kind in kinds for x in self.sessions.patients_with(requester, kind, identifier)]
-        opened = listing or self.sessions.open_patients(requester, query.now_ms)
-        met, recent, outage = None, [], None
-        try:
-            met = await self.locator.find(query, f"{kinds[0]}/{identifier}")
-            recent = [] if listing else await self.locator.recent_charts(query, requester.purpose)
-        except RequestError as failure:
-            outage = None if listing else failure
-        if met is not None and await may_open(met.patient):
-            yield met.patient
-        others = await self.duplicates(query, met.patient) if met and "Binary" in kinds else [*opened, *recent]
-        for patient in dict.fromkeys(others):
-            if (met is None or patient != met.patient) and await may_open(patient):
+        look = partial(self._holding, query, requester, kind, identifier)
+        are_copies = partial(self._are_copies, query, requester)
+        choice = ChartChoice(query, requester, self.sessions, self.locator, kind, identifier, version, look, are_copies)
+        async with aclosing(choice.charts()) as patients:
+            async for patient in patients:
                 yield patient
-        if outage is not None:
-            raise outage
 
-    def _remember(self, query: RecordQuery, page: Page) -> Page:
-        """Note whose records a page shows and refers to, so that the reader can read them by id at any gateway."""
-        if query.caller.patient is None:
-            self.locator.note(query, {x: Location(one.patient or "") for one in page.records for x in _names(one.item)})
-        return page
+    async def _holding(
+        self, query: RecordQuery, requester: Requester, kind: str, identifier: str, patient: str
+    ) -> Holding:
+        # A file that was stored by itself is listed as its document.
+        kinds, merged = (kind, "DocumentReference" if kind == "Binary" else kind), list[bytes]()
+
+        async def ask(custodian: CustodianClient, pid: bytes) -> list[Listed]:
+            records, others = await self.sessions.listed(requester, custodian, pid)
+            merged.extend(others)
+            return [Listed(custodian, pid, one) for one in records]
+
+        listed, missing = await self._ask_vaults(query, requester, patient, ask)
+        named = [one for one in listed if one.record.resource_id == identifier and one.record.resource_type in kinds]
+        duplicates = await self._merged(requester, patient, merged) if merged and not named else []
+        return Holding(patient, named, [name for _, name, _ in duplicates], not missing)
+
+    async def _are_copies(self, query: RecordQuery, requester: Requester, charts: Sequence[Holding]) -> bool:
+        """Return whether directory records with one id came from one server. If that is unknown, compare drugs."""
+        listed = [one for chart in charts for one in chart.records]
+        servers = {await server_in_chart(requester, (one.custodian, one.pid), one.record) for one in listed}
+        name = listed[0].record.resource_type, listed[0].record.resource_id
+        if servers != {""} or name[0] != "Medication":
+            return len(servers) == 1
+        drugs, opened = list[dict[str, object]](), self.sessions.open_patients(requester, query.now_ms)
+        for patient in (one.patient for one in charts if one.patient in opened):  # Any other needs a new access.
+            readable = (await self._readable(query, requester, patient))[0]
+            wanted = {_version_key(x): x for x in readable if (x.record.resource_type, x.record.resource_id) == name}
+            drugs += ({**x.item.resource, "meta": None} for x in await self._open(query, requester, patient, wanted))
+        return all(one == drugs[0] for one in drugs)
+
+    async def _remember(self, query: RecordQuery, requester: Requester, page: Page) -> Page:
+        """Note whose records a page shows and refers to, so that the reader can read them by id at any gateway.
+
+        Return the page with the chart in each link to a file that would be ambiguous without it.
+        """
+        if query.caller.patient is not None:
+            return page
+        for one in page.records:
+            self.locator.note_ids(query, one.patient or "", _names(one.item))
+        if not (files := {name for one in page.records for name in linked_files(one.item)}):
+            return page
+        met = await self.locator.charts_with(query, [f"Binary/{one}" for one in files])
+        listing = self.sessions.patients_by_id(requester, "Binary", files)
+        charts = {one: {*met.get(f"Binary/{one}", ()), *listing.get(one, ())} for one in files}
+        ambiguous = [one for one in files if len(charts[one]) > 1 or not self.locator.is_complete]
+        records = (
+            replace(one, item=with_chart_in_links(one.item, ambiguous, one.patient or ""))
+            if ambiguous and linked_files(one.item)
+            else one
+            for one in page.records
+        )
+        return replace(page, records=tuple(records))
 
     async def referenced(
         self,
@@ -291,7 +320,8 @@ class VaultReader:
 
             listed = [Unopened(name, one.record.month) for name, one in by_key.items()]
             page = await gate.select(query, listed, part, open_page)
-        return replace(self._remember(query, page).with_warnings(warnings), is_merged=len(self.vaults) > 1)
+        page = await self._remember(query, requester, page)
+        return replace(page.with_warnings(warnings), is_merged=len(self.vaults) > 1)
 
     async def _list_or_refuse(
         self, query: RecordQuery, requester: Requester, patient: str, resource_types: Sequence[str]
@@ -309,11 +339,13 @@ class VaultReader:
             warnings.append(MERGED_NOT_COVERED)
         return readable, warnings
 
-    async def _merged(self, requester: Requester, patient: str) -> list[tuple[VaultCustodian, str, bytes]]:
-        """Return the id and pid of each identity that our own vault's last list named as merged with a patient."""
+    async def _merged(
+        self, requester: Requester, patient: str, pids: Sequence[bytes] = ()
+    ) -> list[tuple[VaultCustodian, str, bytes]]:
+        """Return the id and pid of each identity that is merged with a patient, by default as her last list says."""
         found = []
         for vault, pid in await self._charts(patient) if self.directory.people else ():
-            for other in () if vault.is_foreign else self.sessions.merged(requester, vault.custodian, pid):
+            for other in () if vault.is_foreign else pids or self.sessions.merged(requester, vault.custodian, pid):
                 name = await vault.custodian.identifier(vault.people, other)
                 if name and await self.directory.pid_at(vault.custodian.organisation, vault.people, name) == other:
                     found.append((vault, name, other))
@@ -350,6 +382,8 @@ class VaultReader:
             opened = await self._open(query, requester, patient, part, _with_proof)
             if any(one.item.place == STORED_FILE for one in opened):  # No proof is about what the gateway has written.
                 opened, warnings = [one for one in opened if one.item.place != STORED_FILE], [*warnings, _NOT_EXPORTED]
+            files = (f"Binary/{name}" for one in opened for name in linked_files(one.item))
+            self.locator.note_ids(query, patient, files)
             chart_grants = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
             yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=chart_grants).with_warnings(warnings)
 

@@ -57,6 +57,8 @@ class Stored:
     """False if the record is not the request's body, as after a patch or with conditional references."""
     has_kept_labels: bool = False
     """Whether the record has labels of its earlier version that the request's body lacks."""
+    chart: str | None = None
+    """The patient in whose chart to read the record back, if its id does not tell."""
 
 
 class RecordWriter(Protocol):

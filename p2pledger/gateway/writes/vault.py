@@ -26,9 +26,9 @@ from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of, with_references_moved
-from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
+from p2pledger.gateway.sources.vault_ids import without_chart_in_links
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.authorship import as_written_by_patient
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, copied_numbers, replaced_documents
@@ -198,7 +198,10 @@ class VaultWriter:
             except Rejected as error:
                 raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
             change.name = versioned(change.name, version_id(taken.ref))
-        return Stored(item.resource["id"], f'W/"{version_id(taken.ref)}"', has_kept_labels=has_kept_labels)
+        self.records.locator.note_ids(query, patient, [name_of(item)])
+        return Stored(
+            item.resource["id"], f'W/"{version_id(taken.ref)}"', has_kept_labels=has_kept_labels, chart=patient
+        )
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
@@ -240,9 +243,8 @@ class VaultWriter:
             if not await self.versions.is_supported():
                 raise RequestError(_NO_VERSIONS)
             request = write_request(entry, VAULT, self.base or "")
-            # This also opens the chart, in which a patch then finds the document by its id.
             await self._require_visible(query, patients[name], [(request.resource_type, str(request.identifier))])
-            updates[name] = await self._check_update(query, request)
+            updates[name] = await self._check_update(replace(query, chart=patients[name]), request)
         return [*updates.values()]
 
     async def _ingest(
@@ -282,13 +284,14 @@ class VaultWriter:
                 taken = await self.directory.custodian.take_in(upload.bundle() if files else bundle, patients)
             except Rejected as error:
                 raise _client_error(error) from error
-        self.records.locator.note(query, {"/".join(x): Location(y) for x, y in zip(names, owners, strict=True)})
+        for name, owner in zip(names, owners, strict=True):
+            self.records.locator.note_ids(query, owner, ["/".join(name)])
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
 
     def _relative(self, data: bytes) -> bytes:
         """Remove the gateway's address from references, because vaults are also read through other gateways."""
-        return data if self.base is None else with_references_moved(data, f"{self.base}/", "")
+        return without_chart_in_links(data if self.base is None else with_references_moved(data, f"{self.base}/", ""))
 
     async def _patients(self, query: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Return the patient of each record. Each must be one patient of this organisation whom the token allows."""

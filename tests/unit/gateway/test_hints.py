@@ -67,6 +67,12 @@ async def test_nobody_waits_for_an_embedded_store_which_keeps_the_hints_for_the_
     assert await after.find(TABLE, [KEY]) == {KEY: ("here",)}
 
 
+async def test_a_combined_hint_that_is_not_saved_yet_does_not_hide_the_stored_one(gateways):
+    await note(gateways[0], _RECENT_CHARTS, "1 ann")
+    gateways[1].note(_RECENT_CHARTS, {KEY: ("2 ben",)})
+    assert await gateways[1].find(_RECENT_CHARTS, [KEY]) == {KEY: ("2 ben", "1 ann")}
+
+
 async def test_the_recent_charts_of_all_gateways_are_joined(gateways):
     for number in range(20):
         await note(gateways[number % 2], _RECENT_CHARTS, f"{number} patient {number % 18}")

@@ -1,25 +1,19 @@
 """Documents in vault mode: IHE MHD's transactions, files in parts, and files that were stored by themselves."""
 
 import json
-from base64 import b64encode
 
 import pytest
 
-from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.gateway.files.content import CHUNK_BYTES
 from p2pledger.gateway.writes import vault_files
-from p2pledger.primitives.errors import Code
 from tests.cda import HIV_TEST, PATIENT, cda
 from tests.mhd import SOURCE_ID, locations, order_number, provide
-from tests.unit.client.readers import CUSTODIAN
-from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import entries
-from tests.unit.gateway.vaults import ANN, SYSTEM, finding, vault_place
-from tests.unit.health.world import BERG, PID
+from tests.unit.gateway.vaults import ANN, finding, vault_place
+from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
 PADDING = f"<paragraph>{'well ' * (CHUNK_BYTES // 4)}</paragraph>"
@@ -115,36 +109,6 @@ async def test_a_link_to_another_server_does_not_open_a_file_whose_own_record_th
         for scope, expected in (("user/*.rs", [200, 200]), ("user/DocumentReference.rs user/Binary.r", [404, 200])):
             assert ids(await place.ask("GET", "DocumentReference?patient=ann", scope=scope)) == ["letter"]
             assert [(await place.ask("GET", f"Binary/{one}", scope=scope)).status_code for one in "12"] == expected
-
-
-def letter_of(patient, files):
-    """Return a bundle from the patient's own server, with a letter that points to Binary/1 and Binary/2."""
-    links = [{"attachment": {"url": f"Binary/{one}"}} for one in "12"]
-    about = {"subject": {"reference": f"Patient/{patient}"}}
-    text = {"contentType": "text/plain", "data": b64encode(patient.encode()).decode()}
-    records = [{"resourceType": "DocumentReference", "id": "1", "content": links, **about}]
-    records += [{"resourceType": "Binary", "id": one, **text} for one in files]
-    listed = [{"fullUrl": f"https://{patient}.example/{x['resourceType']}/{x['id']}", "resource": x} for x in records]
-    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": listed}).encode()
-
-
-async def test_an_id_that_two_charts_use_is_read_in_the_chart_where_the_reader_has_last_met_it(tmp_path):
-    async with vault_place(tmp_path, sample=False) as place:
-        chain, ben = place.hospital.ward.chain, id16("ben")
-        chain.register("ben", "patient", BERG, "Berg")
-        PeopleTable(Tables(tmp_path / "office.db", CUSTODIAN)).enter({(SYSTEM, "ben"): Person(id16("Berg"), ben)})
-        consent = chain.consent(consent_id=id16("of ben"), pid=ben, compartments=None, labels=(), actor_commits=())
-        assert chain.submit(key("ben"), consent) == Code.OK
-        for patient, pid, files in (("ann", PID, "12"), ("ben", ben, "1")):
-            chain.tick()
-            await place.custodian.take_in(letter_of(patient, files), [(patient, pid)])
-        chain.tick()
-        for patient, second_file in (("ann", 200), ("ben", 404), ("ann", 200)):
-            assert ids(await place.ask("GET", f"DocumentReference?patient={patient}")) == ["1"]
-            assert (await place.ask("GET", "Binary/1")).text == patient
-            assert (await place.ask("GET", "Binary/2")).status_code == second_file
-            letter = (await place.ask("GET", "DocumentReference/1")).json()
-            assert letter["subject"] == {"reference": f"Patient/{patient}"}
 
 
 @pytest.mark.extended("privacy")

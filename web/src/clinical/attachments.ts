@@ -22,7 +22,7 @@ function decoded({ contentType, data }: Json): Content {
 async function binaryAt({ source, record }: Entry, attachment: Json): Promise<SourceRecord | null> {
   const url = String(attachment.url ?? '')
   const name = record.stored?.origin?.links.get(url) ?? url
-  const file = !isExternal(url, record) && /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(name) ? await source.binary(idOf(name)) : null
+  const file = !isExternal(url, record) && /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*|\?patient=[\w.~%-]+)?$/.test(name) ? await source.binary(idOf(name)) : null
   return file && !isFromAnotherServer(file, url, record) ? file : null
 }
 

@@ -127,7 +127,9 @@ export class GatewaySource implements Source {
   }
 
   async binary(id: string): Promise<SourceRecord | null> {
-    const { status, body } = await this.get(`Binary/${id}`)
+    // Charts in a vault can have files with the same id. The gateway's link may have named the chart already.
+    const chart = this.patient === null || id.includes('?') ? '' : `?patient=${encodeURIComponent(this.patient)}`
+    const { status, body } = await this.get(`Binary/${id}${chart}`)
     if ([403, 404, 413].includes(status)) return null // 413: too large for the portal.
     if (status !== 200) throw new Unavailable(`the gateway answered with status ${status}`)
     return recordOf(body)
