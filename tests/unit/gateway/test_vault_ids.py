@@ -45,13 +45,15 @@ def chart_of(patient, server):
 
 
 @asynccontextmanager
-async def two_charts(folder, servers=("north", "south"), rules=2):
-    async with vault_place(folder, rules, sample=False) as place:
+async def two_charts(folder, servers=("north", "south"), merges=()):
+    async with vault_place(folder, 3 if merges else 2, sample=False) as place:
         chain = place.hospital.ward.chain
         chain.register("ben", "patient", BERG, "Berg")
         PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, "ben"): Person(id16("Berg"), BEN)})
         consent = chain.consent(consent_id=id16("of ben"), pid=BEN, compartments=None, labels=(), actor_commits=())
         assert chain.submit(key("ben"), consent) == Code.OK
+        for merge in merges:
+            assert chain.submit(BERG, merge) == Code.OK
         for patient, server in zip((("ann", PID), ("ben", BEN)), servers, strict=True):
             chain.tick()
             await place.custodian.take_in(chart_of(patient[0], server), [patient])
@@ -141,9 +143,7 @@ async def test_another_gateway_refuses_too_without_an_access_and_none_guesses_wi
 
 
 async def test_merged_patients_share_a_record_that_only_one_has_and_otherwise_keep_their_own(tmp_path):
-    async with two_charts(tmp_path, rules=4) as place:
-        assert place.hospital.ward.chain.submit(BERG, PatientMerge(PID, BEN)) == Code.OK
-        place.hospital.ward.chain.tick()
+    async with two_charts(tmp_path, merges=[PatientMerge(PID, BEN)]) as place:
         for patient in ("ann", "ben"):
             found = await place.ask("GET", f"Observation?patient={patient}&_id=1&subject:missing=false")
             assert len(entries(found, "match")) == 2
