@@ -94,7 +94,7 @@ class ChartChoice:
         if is_unique and named is None:  # A reference with such an id can safely lead into another patient's chart.
             others = [] if held else [one for one in _distinct(opened, await self._recent()) if one not in charts]
             held, lacking = held or (await self._holders(others, (), ()))[0], 0
-        chosen = await self._choose(held, lacking, meant)
+        chosen = await self._choose(held, lacking)
         if chosen is not None and chosen not in tried:
             yield chosen
         if named is None and not self.locator.is_complete:
@@ -134,19 +134,19 @@ class ChartChoice:
     async def _look_at(self, charts: Sequence[str]) -> list[Holding]:
         return await gather([partial(self.look, one) for one in charts], _CHARTS_AT_ONCE)
 
-    async def _choose(self, held: Sequence[Holding], lacking: int, meant: Sequence[str]) -> str | None:
-        """Return the only chart that the reader can mean, or None if it lacks the record. Refuse to guess."""
+    async def _choose(self, held: Sequence[Holding], lacking: int) -> str | None:
+        """Return the only chart that the reader can mean, or None if none has the record. Refuse to guess."""
         for chart in held:
             if any(version_id(one.record.ref) == self.version for one in chart.records):
                 return chart.patient
-        if len(held) + lacking <= 1:
+        if not held or len(held) + lacking == 1:
             return held[0].patient if held else None
         if not lacking and self.kind in CORE_DIRECTORY and await self.are_copies(held):
             return held[0].patient
         # A custodian's list ignores the token's scopes, so a refusal that rests on it could reveal a hidden record.
         scopes = self.query.caller.scopes
         may_be_hidden = scopes.has_conditions or (self.kind == "Binary" and not scopes.show_type("DocumentReference"))
-        raise RequestError(NOT_FOUND if may_be_hidden and len(meant) < 2 else _AMBIGUOUS)
+        raise RequestError(NOT_FOUND if may_be_hidden else _AMBIGUOUS)
 
 
 def _distinct(*groups: Iterable[str]) -> list[str]:
