@@ -31,13 +31,20 @@ test('an opening has each different reason once', () => {
 })
 
 test('an opening lists the records of every access, and names an access whose records are unknown', () => {
-  const cases = [{ row: 'first', records: ['Allergy'] }, { row: 'second', records: [] }, { row: 'third', records: ['Note', 'Note'] }]
+  const cases = [
+    { row: 'first', records: ['Allergy'] },
+    { row: 'second', records: [] },
+    { row: 'third', records: ['Note', 'Note'] },
+  ]
   const listed = (some: typeof cases) => recordLinesOf(some, (row) => row).map((one) => one.text)
   expect(listed(cases)).toEqual(['first', 'Allergy', 'second', 'third', 'Note', 'Note'])
   expect(listed(cases.slice(0, 1))).toEqual(['Allergy'])
 })
 
 test('an opening has the number and the kinds of records of all its accesses', () => {
-  const rows = [{ records: 1, classes: ['allergy'] }, { records: 2, classes: ['note', 'allergy'] }]
+  const rows = [
+    { records: 1, classes: ['allergy'] },
+    { records: 2, classes: ['note', 'allergy'] },
+  ]
   expect(totalOf(rows)).toEqual({ records: 3, classes: ['allergy', 'note'] })
 })

@@ -45,11 +45,17 @@ export function reasonsOf(opening: readonly { reason: Bytes }[]): Bytes[] {
 
 /** Return the number and the kinds of the records in all of these accesses. */
 export function totalOf<K>(rows: readonly { records: number; classes: K[] }[]): { records: number; classes: K[] } {
-  return { records: rows.reduce((sum, one) => sum + one.records, 0), classes: [...new Set(rows.flatMap((one) => one.classes))] }
+  return {
+    records: rows.reduce((sum, one) => sum + one.records, 0),
+    classes: [...new Set(rows.flatMap((one) => one.classes))],
+  }
 }
 
 /** List the records of all accesses. Each of several gets a heading, which still counts its records if their titles are unknown. */
-export function recordLinesOf<R>(cases: readonly { row: R; records: string[] }[], heading: (row: R) => string): { text: string; isHeading: boolean }[] {
+export function recordLinesOf<R>(
+  cases: readonly { row: R; records: string[] }[],
+  heading: (row: R) => string,
+): { text: string; isHeading: boolean }[] {
   return cases.flatMap(({ row, records }) => [
     ...(cases.length > 1 ? [{ text: heading(row), isHeading: true }] : []),
     ...records.map((text) => ({ text, isHeading: false })),
