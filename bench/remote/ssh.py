@@ -35,7 +35,7 @@ def _public_key(identity: str) -> bytes | None:
 
     for path in (identity, f"{identity}.pub"):
         with suppress(OSError, asyncssh.KeyImportError):
-            return asyncssh.read_public_key(path).public_data
+            return bytes(asyncssh.read_public_key(path).public_data)
     return None
 
 
