@@ -12,7 +12,7 @@ import resource
 import signal
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,6 +26,7 @@ from tests.mutation import report
 from tests.mutation.journal import Journal, digest_of_tree
 from tests.mutation.mutants import PACKAGE, Mutant, modules, mutants_of
 from tests.mutation.planting import clear_caches, function_of, plant
+from tests.mutation.reach import Reach, first_within
 
 TESTS = (
     "tests/unit/consensus",
@@ -62,16 +63,18 @@ class Campaign:
     jobs: int
     out: TextIO
     journal: Journal
+    quick_s: float | None = None
+    """If set, a mutant faces only as many tests as take this long."""
     survived: list[Mutant] = field(default_factory=list)
     done: int = 0
     is_baseline_good: bool = False
     _items: dict[str, pytest.Item] = field(default_factory=dict)
     _cpu_s: dict[str, float] = field(default_factory=dict)
     _coverage: coverage.CoverageData | None = None
-    _reached: dict[Path, dict[int, list[str]]] = field(default_factory=dict)
-    """Which tests reach a line, for the file whose mutants are running."""
-    _kills: Counter[tuple[str, str]] = field(default_factory=Counter)
-    """How many mutants of a function a test has killed."""
+    _reach: Reach | None = None
+    """For the file whose mutants are running."""
+    _kills: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    """For each function and each module, how many of its mutants a test has killed."""
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
@@ -105,13 +108,17 @@ class Campaign:
         return failed
 
     def _tests_of(self, mutant: Mutant) -> list[str]:
-        """Those that reach it; first its last killer, then whatever killed others of its function, then the fastest."""
+        """Those that reach it; first its last killer, then those that killed its neighbours, then the cheapest."""
         assert self._coverage is not None
-        if mutant.path not in self._reached:
-            self._reached = {mutant.path: self._coverage.contexts_by_lineno(str(mutant.path))}
-        by_line, last = self._reached[mutant.path], self.journal.killers.get(mutant.name)
-        names = {name for line in mutant.lines for name in by_line.get(line, ()) if name in self._items}
-        return sorted(names, key=lambda name: (name != last, -self._kills[mutant.where, name], self._cpu_s[name], name))
+        if self._reach is None or self._reach.path != mutant.path:
+            self._reach = Reach(mutant.path, self._coverage.contexts_by_lineno(str(mutant.path)), self._cpu_s)
+        cost, last = self._reach.cost, self.journal.killers.get(mutant.name)
+        near, far = self._kills[mutant.where], self._kills[mutant.module]
+        tests = sorted(
+            self._reach.tests_of(mutant.lines),
+            key=lambda name: (name != last, not near[name], cost[name] / (1 + 4 * near[name] + far[name]), name),
+        )
+        return tests if self.quick_s is None else first_within(tests, self._cpu_s, self.quick_s)
 
     def _run_all(self) -> None:
         running: dict[int, Child] = {}
@@ -139,7 +146,8 @@ class Campaign:
         with os.fdopen(child.killer) as pipe:
             killer = pipe.read()
         survives = os.waitstatus_to_exitcode(status) == 0
-        self._kills[child.mutant.where, killer] += 1
+        self._kills[child.mutant.where][killer] += 1
+        self._kills[child.mutant.module][killer] += 1
         self.journal.add(child.mutant.name, survives, killer)
         self._count(child.mutant, survives)
 
@@ -197,7 +205,14 @@ def _passes(item: pytest.Item) -> bool:
     return not any(each.failed for each in runtestprotocol(item, log=False, nextitem=None))
 
 
-def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO, journal: Journal) -> Campaign:
+def run(
+    mutants: list[Mutant],
+    tests: tuple[str, ...],
+    jobs: int,
+    out: TextIO,
+    journal: Journal,
+    quick_s: float | None = None,
+) -> Campaign:
     """Run the tests for every mutant; raises RuntimeError where they fail without any."""
     import hypothesis
 
@@ -209,7 +224,7 @@ def run(mutants: list[Mutant], tests: tuple[str, ...], jobs: int, out: TextIO, j
         suppress_health_check=list(hypothesis.HealthCheck),
         phases=(hypothesis.Phase.explicit, hypothesis.Phase.generate),
     )
-    campaign = Campaign(mutants, jobs, out, journal)
+    campaign = Campaign(mutants, jobs, out, journal, quick_s)
     left_out = [f"--deselect={test}" for test in LEFT_OUT]
     pytest.main([*OPTIONS, "-m", "not (process or system or extended or long)", *left_out, *tests], plugins=[campaign])
     if not campaign.is_baseline_good or campaign.done != len(mutants):
@@ -233,18 +248,25 @@ def main() -> int:
     parser.add_argument("--tests", nargs="+", default=list(TESTS), metavar="TEST", help="what may notice a mutant")
     parser.add_argument("--jobs", type=int, default=1, help="mutants at a time")
     parser.add_argument("--journal", type=Path, metavar="FILE", help="record the verdicts there, and resume from it")
+    parser.add_argument("--named", type=Path, metavar="FILE", help="only the mutants named in this file, one per line")
+    parser.add_argument("--quick", type=float, metavar="SECONDS", help="give up on a mutant after tests of this length")
     parser.add_argument("--list", action="store_true", help="print the names of the mutants and stop")
     arguments = parser.parse_args()
     mutants = list(chosen(arguments.modules, arguments.functions))
+    if arguments.named:
+        named = set(arguments.named.read_text().splitlines())
+        mutants = [mutant for mutant in mutants if mutant.name in named]
     if arguments.list:
         print("\n".join(mutant.name for mutant in mutants))
         return 0
     out = os.fdopen(os.dup(2), "w")
     tests = tuple(arguments.tests)
-    journal = Journal(arguments.journal, digest_of_tree(tests)) if arguments.journal else Journal()
-    campaign = run(mutants, tests, arguments.jobs, out, journal)
+    journal = (
+        Journal(arguments.journal, digest_of_tree((*tests, str(arguments.quick)))) if arguments.journal else Journal()
+    )
+    campaign = run(mutants, tests, arguments.jobs, out, journal, arguments.quick)
     print(report.table(mutants, campaign.survived))
-    if arguments.tests != list(TESTS):
+    if arguments.tests != list(TESTS) or arguments.quick is not None:
         return 0  # explanations are about all tests
     wrong = report.unexplained(mutants, campaign.survived)
     print("\n".join(wrong))
