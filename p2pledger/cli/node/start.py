@@ -43,6 +43,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     import trio
 
     from p2pledger.network.tracing import start_tracing
+    from p2pledger.node.allocator import keep_heap_small
     from p2pledger.node.home.backup_mark import mark_if_never_marked
     from p2pledger.node.home.home import Home
     from p2pledger.node.home.service_stores import service_stores
@@ -65,6 +66,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     with ExitStack() as between_runs:
         while should_restart:
             with opened(home, accept_resign_risk) as node:
+                keep_heap_small()
                 gc.collect()
                 gc.freeze()
                 between_runs.close()
