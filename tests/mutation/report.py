@@ -6,14 +6,14 @@ from collections.abc import Iterable
 
 from tests.mutation.mutants import ROOT, Mutant
 
-SURVIVORS = ROOT / "tests" / "mutation" / "survivors.toml"
+SURVIVORS = ROOT / "tests" / "mutation" / "survivors"
 KINDS = ("equivalent", "observability", "cost", "elsewhere", "unreachable")
 
 
 def explanations() -> dict[str, str]:
     """Name of a mutant to why no test kills it."""
-    by_function = tomllib.loads(SURVIVORS.read_text())
-    return {f"{where}: {change}": why for where, changes in by_function.items() for change, why in changes.items()}
+    functions = [one for path in sorted(SURVIVORS.glob("*.toml")) for one in tomllib.loads(path.read_text()).items()]
+    return {f"{where}: {change}": why for where, changes in functions for change, why in changes.items()}
 
 
 def unexplained(mutants: Iterable[Mutant], survived: Iterable[Mutant]) -> list[str]:

@@ -2,14 +2,12 @@
 
 One process collects the tests and runs them once, noting which of them reach which line. Then each mutant gets a
 forked child that runs those tests, the fastest first, until one fails. A mutant that is too slow is killed as well.
-Status 1 where a survivor is not explained in survivors.toml, or an explained one was killed.
+Status 1 where a survivor is not explained in survivors/, or an explained one was killed.
 """
 
 import argparse
 import gc
 import os
-import resource
-import signal
 import sys
 import time
 from collections import Counter, defaultdict
@@ -20,13 +18,14 @@ from typing import TextIO
 
 import coverage
 import pytest
-from _pytest.runner import runtestprotocol
 
 from tests.mutation import report
+from tests.mutation.child import fork, passes
 from tests.mutation.journal import Journal, digest_of_tree
 from tests.mutation.mutants import PACKAGE, Mutant, modules, mutants_of
-from tests.mutation.planting import clear_caches, function_of, plant
+from tests.mutation.planting import function_of
 from tests.mutation.reach import Reach, first_within
+from tests.mutation.screening import screen
 
 TESTS = (
     "tests/unit/consensus",
@@ -50,8 +49,8 @@ LEFT_OUT = (
 """Whole nodes for a long time: they would cost every survivor seconds."""
 CPU_S = 10
 """Each mutant may take so long, and five times what its tests took without it."""
-WALL_S = 600
-MEMORY_BYTES = 2 << 30
+KILLER_BYTES_MAX = 4_096
+"""A longer name of a test could fill the pipe, which is read only after the process has ended."""
 OPTIONS = ("-q", "-p", "no:cacheprovider", "-p", "no:xdist", "--tb=short", "--hypothesis-profile=mutation")
 
 
@@ -99,7 +98,7 @@ class Campaign:
         for name, item in self._items.items():
             tracer.switch_context(name)
             began = time.process_time()
-            if not _passes(item):
+            if not passes(item):
                 failed.append(name)
             self._cpu_s[name] = time.process_time() - began
         tracer.stop()
@@ -120,13 +119,25 @@ class Campaign:
         )
         return tests if self.quick_s is None else first_within(tests, self._cpu_s, self.quick_s)
 
+    def _screen(self) -> dict[str, set[str]]:
+        """For each explained survivor, the tests that it has already passed in a batch."""
+        expected = report.explanations().keys() - self.journal.survives.keys()
+        mutants = [mutant for mutant in self.mutants if mutant.name in expected]
+        tests = {mutant: [self._items[name] for name in self._tests_of(mutant)] for mutant in mutants}
+        passed: dict[str, set[str]] = {}
+        for batch, names in screen(tests, self._limit_s, self.jobs):
+            passed |= {mutant.name: names for mutant in batch}
+            print(f"{len(passed)}/{len(mutants)} explained survivors tried in batches", file=self.out, flush=True)
+        return passed
+
     def _run_all(self) -> None:
         running: dict[int, Child] = {}
+        passed = self._screen()
         for mutant in self.mutants:
             if mutant.name in self.journal.survives:
                 self._count(mutant, self.journal.survives[mutant.name])
                 continue
-            tests = self._tests_of(mutant)
+            tests = [name for name in self._tests_of(mutant) if name not in passed.get(mutant.name, ())]
             if not tests:
                 self.journal.add(mutant.name, survives=True)
                 self._count(mutant, survives=True)
@@ -159,16 +170,20 @@ class Campaign:
         elif self.done % 100 == 0:
             print(f"{self.done}/{len(self.mutants)} done", file=self.out, flush=True)
 
+    def _limit_s(self, items: list[pytest.Item]) -> float:
+        return CPU_S + 5 * sum(self._cpu_s[item.nodeid] for item in items)
+
     def _fork(self, mutant: Mutant, tests: list[str]) -> "Child":
-        limit_s = CPU_S + 5 * sum(self._cpu_s[name] for name in tests)
+        items = [self._items[name] for name in tests]
         reader, writer = os.pipe()
-        process = os.fork()
-        if process == 0:
-            status = 1
-            try:
-                status = _status(mutant, [self._items[name] for name in tests], limit_s, writer)
-            finally:
-                os._exit(status)
+
+        def survives() -> bool:
+            killer = next((item for item in items if not passes(item)), None)
+            if killer is not None:
+                os.write(writer, killer.nodeid.encode()[:KILLER_BYTES_MAX])
+            return killer is None
+
+        process = fork([mutant], self._limit_s(items), survives)
         os.close(writer)
         return Child(mutant, process, reader)
 
@@ -181,28 +196,6 @@ class Child:
     process: int
     killer: int
     """Where it says which test failed."""
-
-
-def _status(mutant: Mutant, items: list[pytest.Item], limit_s: float, killer: int) -> int:
-    """0 if no test fails. To be called in a process of its own, which does not outlive it."""
-    nowhere = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nowhere, 1)
-    os.dup2(nowhere, 2)
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    resource.setrlimit(resource.RLIMIT_CPU, (int(limit_s) + 1, int(limit_s) + 5))
-    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
-    signal.alarm(WALL_S)
-    plant(mutant)
-    for item in items:
-        if not _passes(item):
-            os.write(killer, item.nodeid.encode())
-            return 1
-    return 0
-
-
-def _passes(item: pytest.Item) -> bool:
-    clear_caches()
-    return not any(each.failed for each in runtestprotocol(item, log=False, nextitem=None))
 
 
 def run(
