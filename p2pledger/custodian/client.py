@@ -42,6 +42,7 @@ from p2pledger.vault.custodian_wire import (
     EnrolledReply,
     FindIdentifier,
     FindPerson,
+    FindSharedIds,
     FindStaff,
     HandleKind,
     HandlesReply,
@@ -71,6 +72,7 @@ from p2pledger.vault.custodian_wire import (
     ProposeUpstreamConsent,
     ReaderReply,
     ReviseRecord,
+    SharedIdsReply,
     ShowAccess,
     ShowSummary,
     SlipsReply,
@@ -255,6 +257,13 @@ class CustodianClient:
         card = None if reply.refusing_card is None else ConsentCard.load(reply.refusing_card)
         listed = [replace(one, limits_classes=reply.limits_classes) for one in parts]
         return ChartListing(listed, reply.stamp, card, reply.only_adds, reply.is_restricted_here, reply.merged)
+
+    async def shared_ids(self, reader: PersonKeys, question: FindSharedIds) -> tuple[str, ...] | None:
+        """Return the ids that another chart uses too, or None if the service cannot tell just now.
+
+        A service that is too old raises Rejected(E_FORMAT).
+        """
+        return (await self.links.ask(self.address, question, SharedIdsReply, reader.signing)).names
 
     async def versions(
         self, reader: PersonKeys, pid: bytes, purpose: Purpose, record: RecordRef, colleague: AccountKey | None = None

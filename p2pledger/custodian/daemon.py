@@ -315,6 +315,7 @@ class VaultProcess:
                 nursery.start_soon(self._follow_address_book)
                 nursery.start_soon(self._upkeep.run)
                 nursery.start_soon(self._dispatcher.identities.prepare)
+                nursery.start_soon(self._dispatcher.record_ids.follow_always)
                 for name, tasks in self._single_jobs().items():
                     nursery.start_soon(self._tables.locks.run_single, name, partial(_run_all, tasks))
                 ports = {"vault": port, "ops": ops.port}

@@ -15,6 +15,7 @@ from p2pledger.primitives.errors import InvalidInput
 _ORIGIN = "from "
 """The prefix of a source taken from `meta.source`, which says where a record was created, not who assigned its id."""
 _TEMPORARY = ("old", "temp")
+_UUID = re.compile(r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}")
 
 
 def name_of(item: ExtractedResource) -> str | None:
@@ -30,6 +31,11 @@ def name_of(item: ExtractedResource) -> str | None:
 def is_server_id(name: str) -> bool:
     """Return whether a record's name (see `name_of`) is a FHIR id, and therefore unique on its server."""
     return "|" not in name and not name.startswith(BY_BYTES)
+
+
+def is_globally_unique(identifier: str) -> bool:
+    """Return whether an id contains a UUID or a hash, which no two servers choose. Digits alone may be a counter."""
+    return any(not found[0].replace("-", "").isdigit() for found in _UUID.finditer(identifier))
 
 
 BY_BYTES = "#"

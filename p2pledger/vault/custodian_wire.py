@@ -2,8 +2,8 @@
 
 They cover everything except fetching records: who may read what, consents, patient identifiers, staff and ingestion.
 Only the account keys in `vault.gateways` may send all of them. Those in `vault.partners` belong to other organisations.
-They may only ask what their readers are allowed to see (`ListAllowed`, `discovery_wire.py`) and submit reasons for
-breaking the glass (`KeepSlip`).
+They may only ask what their readers are allowed to see (`ListAllowed`, `discovery_wire.py`) and whether an id is
+ambiguous (`FindSharedIds`), and submit reasons for breaking the glass (`KeepSlip`).
 
 Partners can also witness a proxy (`proxy_wire.py`), and anybody may fetch a wallet copy by its name (`wallet_wire.py`).
 
@@ -64,6 +64,9 @@ HandleKind = Literal["class", "label", "compartment", "author", "encounter"]
 IDENTIFIER_MAX = 512
 """The longest identifier or identifier system, in characters."""
 Name = Annotated[str, Meta(min_length=1, max_length=IDENTIFIER_MAX)]
+RecordName = Annotated[str, Meta(max_length=128)]
+RECORD_NAMES_MAX = 4_096
+"""The most ids of each kind in one `FindSharedIds` request."""
 Text = Annotated[str, Meta(max_length=1024 * 1024)]
 Reason = Annotated[str, Meta(min_length=1, max_length=4096)]
 
@@ -278,6 +281,22 @@ class ListCosigned(Record, frozen=True, tag=222):
     question: ListChanged | ListVersions | ListPage | ListSummaryPage
 
 
+class FindSharedIds(Record, frozen=True, tag=315):
+    """Ask which of these `Type/id` any other chart uses or has used. Reply: SharedIdsReply.
+
+    Ids that contain a UUID or a hash are never reported. Release 0.3.0 and earlier refuse it with E_FORMAT.
+    """
+
+    question: ListAllowed
+    """The chart, and the purpose for which it is read."""
+    listed: Annotated[tuple[RecordName, ...], Meta(max_length=RECORD_NAMES_MAX)]
+    """The ids that this custodian has listed for the reader in that chart."""
+    unlisted: Annotated[tuple[RecordName, ...], Meta(max_length=RECORD_NAMES_MAX)]
+    """Further ids, of which any use counts."""
+    colleague: AccountKey | None = None
+    """Who signs the reader's access too, as in `ListCosigned`."""
+
+
 class DescribeReader(Record, frozen=True, tag=21):
     """Look up the reader with this key, at any organisation. Reply: ReaderReply.
 
@@ -428,7 +447,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | PrivacyRequest
 )
 CustodianRequest: TypeAlias = (
-    GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest
+    GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest | FindSharedIds
 )
 
 
@@ -611,6 +630,13 @@ class VersionsReply(Record, frozen=True, tag=38):
     newest_first: tuple[RecordRef, ...]
 
 
+class SharedIdsReply(Record, frozen=True, tag=316):
+    """The ids that another chart uses too, without saying whose. A copy of the same directory record does not count."""
+
+    names: tuple[str, ...] | None
+    """None if the custodian cannot tell just now, because its index is incomplete or its database is down."""
+
+
 class ReaderReply(Record, frozen=True, tag=39):
     """A reader's attributes according to the chain."""
 
@@ -685,6 +711,7 @@ CustodianReply: TypeAlias = (
     | ProposalsReply
     | ChangedReply
     | VersionsReply
+    | SharedIdsReply
     | ReaderReply
     | AccessReply
     | IdentifierReply

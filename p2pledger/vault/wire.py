@@ -16,6 +16,7 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
 from p2pledger.vault.custodian_wire import (
     CustodianReply,
     CustodianRequest,
+    FindSharedIds,
     ListAllowed,
     ListChanged,
     ListCosigned,
@@ -101,7 +102,7 @@ class BriefKeys(Record, frozen=True, tag=72):
     after: Annotated[bytes, Meta(max_length=32)]
 
 
-ReaderQuestion: TypeAlias = FetchRecords | ListAllowed | ListChanged | ListVersions | ListCosigned
+ReaderQuestion: TypeAlias = FetchRecords | ListAllowed | ListChanged | ListVersions | ListCosigned | FindSharedIds
 
 
 class AskStandIn(Record, frozen=True, tag=73):

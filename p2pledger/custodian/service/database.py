@@ -44,9 +44,10 @@ _LEFT_OUT = frozenset(
         *("staff searches", "staff search lists", "staff search list lengths", "recorded emergency searches"),
         *("medicine events", "medicine events begun", "medicine events declared errors"),
         *("medicine capture jobs", "medicine capture order"),
+        *("record ids", "record id batches", "record id index"),
     }
 )
-"""The large or busy tables that no read needs, and that a machine's copy of a shared database therefore lacks."""
+"""The large or busy tables that readers can do without. A machine's copy of a shared database lacks them."""
 _RECOMPUTED = frozenset({batch_rows.BY_OWNER, batch_rows.INDEXED, batch_rows.CHECKPOINT, "cards", "proposals"})
 """What listing a chart works out from the vault's arrival log, and from consents that the patient has since signed."""
 

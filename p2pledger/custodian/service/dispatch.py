@@ -32,6 +32,7 @@ from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.custodian.service.proxy_changes import ProxyChanges
 from p2pledger.custodian.service.proxy_requests import ProxyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
+from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
@@ -65,6 +66,7 @@ from p2pledger.vault.custodian_wire import (
     Enrol,
     FindIdentifier,
     FindPerson,
+    FindSharedIds,
     FindStaff,
     GatewayOrPatientRequest,
     HandlesReply,
@@ -185,6 +187,7 @@ class CustodianDispatcher:
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, label_files)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
+        self.record_ids = RecordIds(tables, vault, self._lists)
         self._readers = ReaderDirectory(ledger)
         self._details, self._consents = AccessDetails(tables), ConsentLookup()
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
@@ -217,6 +220,10 @@ class CustodianDispatcher:
             if caller.gateway is None:
                 raise Rejected(Code.E_ROLE, "only the staff servers in vault.partners may witness a proxy")
             return await self._proxy_changes.answer(request)
+        if isinstance(request, FindSharedIds):
+            if caller.gateway is None:
+                raise Rejected(Code.E_ROLE, "only the gateways in vault.gateways and vault.partners may ask about ids")
+            return await self.record_ids.answer(caller.key, request, is_partner=caller.gateway not in self._own)
         return await self._answer_gateway_or_patient(caller, request)
 
     async def _keep_wallet_copy(self, account: AccountKey, request: KeepWalletCopy) -> Done:

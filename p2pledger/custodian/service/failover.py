@@ -15,10 +15,11 @@ from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.known_restrictions import RestrictedJudge
+from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.custodian.service.replica_vault import CopiedVault
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.vault_service import Judge, hand_out
-from p2pledger.vault.custodian_wire import ListAllowed, ListChanged, ListCosigned, ListVersions
+from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed, ListChanged, ListCosigned, ListVersions
 from p2pledger.vault.objects import ObjectStore
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import (
@@ -43,6 +44,7 @@ class FailoverReplica:
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
         self._lists, self._judge = ChartLists(ledger, self.vault, cards), RestrictedJudge(judge, ledger, cards)
+        self._record_ids = RecordIds(tables, self.vault, self._lists)
 
     async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
@@ -76,6 +78,8 @@ class FailoverReplica:
             return await hand_out(caller.key, request, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
         if isinstance(request, ListAllowed):
             return await self._lists.allowed(caller.key, request)
+        if isinstance(request, FindSharedIds):
+            return await self._record_ids.answer(caller.key, request, is_partner=True)
         question, colleague = (
             (request.question, request.colleague) if isinstance(request, ListCosigned) else (request, None)
         )

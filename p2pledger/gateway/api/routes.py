@@ -288,8 +288,8 @@ class FhirApi:
 
 def _named_chart(request: Request) -> str | None:
     """Return the patient whom a request for one record names, to tell records with the same id apart."""
-    named = request.query_params.get("patient", "") if "id" in request.path_params else ""
-    return named.removeprefix("Patient/") or None
+    named = request.query_params.getlist("patient") if "id" in request.path_params else ()
+    return ",".join(sorted({one.removeprefix("Patient/") for one in named})) or None  # Two patients name no chart.
 
 
 def _header_text(request: Request, name: str) -> str | None:

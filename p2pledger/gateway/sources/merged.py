@@ -24,7 +24,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.ranking import Ranking
-from p2pledger.gateway.search.references import addresses_in, name_of, target_of
+from p2pledger.gateway.search.references import addresses_in, name_of, referred_to, target_of
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -47,7 +47,7 @@ class MergedReader:
         source = self._source_of(path[1])
         if source is None:
             return await self.own.records.read(query, *path)
-        if path[0] == "Binary" and await self.locator.find(query, "/".join(path)) is not None:
+        if path[0] == "Binary" and await self._locations(query, source, ["/".join(path)]):
             return await source.file(query, path[1])
         page = gate.select_granted(query, await self._read_other(query, source, path[0], [path[1]]))
         versions = {one for item in page.items for one in values_at(item.resource, ["meta", "versionId"])}
@@ -92,9 +92,12 @@ class MergedReader:
         """Return the directory records with these ids, whichever source has them."""
         own = [one for one in ids if self._source_of(one) is None]
         ours = await self.own.records.referenced(query, referrers, resource_type, own, filters)
-        charts = {one.patient for one in referrers}
-        in_chart = replace(query, chart=charts.pop() if len(charts) == 1 else None)
-        theirs = await self._other_directories(in_chart, resource_type, [("_id", ",".join(ids))])
+        found = dict[str, GrantedRecord]()
+        for patient, named in _by_chart(referrers, resource_type, ids).items():
+            by_id = [("_id", ",".join(named))]
+            in_chart = await self._other_directories(replace(query, chart=patient), resource_type, by_id)
+            found |= {one.key: one for one in in_chart}
+        theirs = [*found.values()]
         if theirs and filters:
             theirs = LocalSearch.of(resource_type, filters).results(theirs, lambda one: one.item.resource)
         is_cut = len(own) < len(ids) and resource_type in DIRECTORY and resource_type not in CORE_DIRECTORY
@@ -173,6 +176,12 @@ class MergedReader:
             found += await self._read_other(query, source, resource_type, ids)
         return found
 
+    async def _locations(self, query: RecordQuery, source: ChartSource, names: Collection[str]) -> dict[str, Location]:
+        """Return where the reader has met these records, unless the request says in which chart of a vault to look."""
+        if query.chart is not None and isinstance(source.records, VaultReader):
+            return dict.fromkeys(names, Location(query.chart))
+        return await self.locator.find_all(query, names)
+
     async def _read_other(
         self, query: RecordQuery, source: ChartSource, resource_type: str, ids: Sequence[str]
     ) -> list[GrantedRecord]:
@@ -182,7 +191,7 @@ class MergedReader:
         """
         wanted, is_attached = {f"{resource_type}/{one}" for one in ids}, resource_type in CORE_DIRECTORY and source.base
         searches = defaultdict[tuple[str, str], set[str]](set)
-        for name, location in (await self.locator.find_all(query, wanted)).items():
+        for name, location in (await self._locations(query, source, wanted)).items():
             if location.referrer or not is_attached:
                 kind, _, identifier = (location.referrer or name).partition("/")
                 if (patient := await _chart_with(query, source, name, location)) is not None:
@@ -204,6 +213,17 @@ def upstream_source(records: RecordSource) -> OverlayReader | None:
     """Return the source for our own upstream server, which alone can be searched across patients, if there is one."""
     own = records.own.records if isinstance(records, MergedReader) else records
     return own if isinstance(own, OverlayReader) else None
+
+
+def _by_chart(referrers: Sequence[GrantedRecord], kind: str, ids: Collection[str]) -> dict[str | None, Collection[str]]:
+    """Group ids by the patients whose records refer to them. A page has several if their charts are merged."""
+    charts = {one.patient for one in referrers}
+    if len(charts) < 2:
+        return {next(iter(charts), None): ids}
+    found = defaultdict[str | None, set[str]](set)
+    for one in referrers:
+        found[one.patient].update(name for of, name in referred_to(one.item, None) if of == kind and name in ids)
+    return {**found}
 
 
 async def _chart_with(query: RecordQuery, source: ChartSource, name: str, last_seen: Location) -> str | None:

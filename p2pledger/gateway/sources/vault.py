@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
@@ -13,6 +13,7 @@ import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.compartments import RELATED_CLASSES
+from p2pledger.fhir.identity import is_globally_unique
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
@@ -36,8 +37,20 @@ from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
-from p2pledger.gateway.sources.vault_ids import ChartChoice, Holding, Listed, linked_files, with_chart_in_links
-from p2pledger.gateway.sources.vault_links import VaultLinks, server_in_chart, source_server
+from p2pledger.gateway.sources.vault_ids import (
+    ChartChoice,
+    Holding,
+    Listed,
+    SharedIds,
+    linked_files,
+    listed_as,
+    may_be_hidden,
+    other_patient_ids,
+    types_listed_as,
+    with_chart_in_links,
+    with_patient_id,
+)
+from p2pledger.gateway.sources.vault_links import VaultLinks, source_server
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -71,6 +84,8 @@ _CLASSES_LIMITED = (
 _NOT_EXPORTED = "Documents that were stored as files are not exported. Search for DocumentReference to get them."
 _EXPORT_BATCH_SIZE = 50
 """How many records an export decrypts at a time."""
+_LINKS_SHARE = 0.25
+"""The part of a custodian's timeout that a search waits to learn about its links, having waited for the list."""
 _NO_PID = bytes(16)
 _SILENT = "does not answer just now"
 _TOO_OLD = "runs a release that cannot take a second signature, so its records are missing. Ask again without one"
@@ -147,12 +162,27 @@ class VaultReader:
         ) as patients:
             async for patient in patients:
                 for one in (await self._readable(query, requester, patient))[0]:
-                    if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
+                    if one.record.resource_type == resource_type and await self._has_id(one, identifier):
                         page = await self._open_versions(query, requester, patient, one, which)
                         if page.records:
                             return await self._remember(query, requester, page)
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
+
+    async def _has_id(self, one: Readable, identifier: str) -> bool:
+        """Return whether a record is served under this id. For a Patient, `identifier` is the gateway's id for her."""
+        stored = one.record.resource_id or ""
+        if stored == identifier or one.record.resource_type != "Patient" or is_globally_unique(stored):
+            return stored == identifier
+        return await self._names_another_patient(one, stored)
+
+    async def _names_another_patient(self, one: Readable, name: str) -> bool:
+        """Return whether an id that a record's own server gave its patient is somebody else's at this gateway."""
+        try:
+            charts = [(vault.custodian.organisation, pid) for vault, pid in await self._charts(name)]
+        except (Unavailable, PeerFault):  # The gateway's own id for the patient is never wrong.
+            return True
+        return bool(charts) and (one.custodian.organisation, one.ticket.pid) not in charts
 
     async def _open_versions(
         self, query: RecordQuery, requester: Requester, patient: str, latest: Readable, which: str
@@ -179,30 +209,39 @@ class VaultReader:
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
-    async def chart_meant(self, query: RecordQuery, kind: str, identifier: str) -> str | None:
-        """Return the patient in whose chart `read` would look first. Raise what that does for an ambiguous id."""
-        async with aclosing(self._patients_with(query, await self._requester(query), kind, identifier)) as patients:
-            return await anext(patients, None)
+    async def chart_meant(self, query: RecordQuery, kind: str, identifier: str, version: str = "") -> str | None:
+        """Return the patient in whose chart a read would find a record. Raise what it does for an ambiguous id."""
+        requester = await self._requester(query)
+        async with aclosing(self._patients_with(query, requester, kind, identifier, version)) as patients:
+            async for patient in patients:
+                if listed_as((await self._readable(query, requester, patient))[0], kind, {identifier}):
+                    return patient
+        return None
 
     async def _patients_with(
         self, query: RecordQuery, requester: Requester, kind: str, identifier: str, version: str = ""
     ) -> AsyncGenerator[str, None]:
         """Yield the patient in whose chart to look for a record, which its id does not tell. See `vault_ids`."""
         if query.caller.patient is not None or kind == "Patient":
-            yield query.caller.patient or identifier
+            if query.chart in (None, patient := query.caller.patient or identifier):
+                yield patient
             return
         look = partial(self._holding, query, requester, kind, identifier)
-        are_copies = partial(self._are_copies, query, requester)
-        choice = ChartChoice(query, requester, self.sessions, self.locator, kind, identifier, version, look, are_copies)
+        is_visible, shared = partial(self._is_visible, query, kind, identifier), self._shared_ids(requester, 1)
+        choice = ChartChoice(
+            query, requester, self.sessions, self.locator, shared, kind, identifier, version, look, is_visible
+        )
         async with aclosing(choice.charts()) as patients:
             async for patient in patients:
                 yield patient
 
+    def _shared_ids(self, requester: Requester, time_share: float) -> SharedIds:
+        return SharedIds(requester, [(one.custodian, time_share * one.timeout_s) for one in self.vaults])
+
     async def _holding(
         self, query: RecordQuery, requester: Requester, kind: str, identifier: str, patient: str
     ) -> Holding:
-        # A file that was stored by itself is listed as its document.
-        kinds, merged = (kind, "DocumentReference" if kind == "Binary" else kind), list[bytes]()
+        kinds, merged = types_listed_as(kind), list[bytes]()
 
         async def ask(custodian: CustodianClient, pid: bytes) -> list[Listed]:
             records, others = await self.sessions.listed(requester, custodian, pid)
@@ -214,42 +253,45 @@ class VaultReader:
         duplicates = await self._merged(requester, patient, merged) if merged and not named else []
         return Holding(patient, named, [name for _, name, _ in duplicates], not missing)
 
-    async def _are_copies(self, query: RecordQuery, requester: Requester, charts: Sequence[Holding]) -> bool:
-        """Return whether directory records with one id came from one server. If that is unknown, compare drugs."""
-        listed = [one for chart in charts for one in chart.records]
-        servers = {await server_in_chart(requester, (one.custodian, one.pid), one.record) for one in listed}
-        name = listed[0].record.resource_type, listed[0].record.resource_id
-        if servers != {""} or name[0] != "Medication":
-            return len(servers) == 1
-        drugs, opened = list[dict[str, object]](), self.sessions.open_patients(requester, query.now_ms)
-        for patient in (one.patient for one in charts if one.patient in opened):  # Any other needs a new access.
-            readable = (await self._readable(query, requester, patient))[0]
-            wanted = {_version_key(x): x for x in readable if (x.record.resource_type, x.record.resource_id) == name}
-            drugs += ({**x.item.resource, "meta": None} for x in await self._open(query, requester, patient, wanted))
-        return all(one == drugs[0] for one in drugs)
+    async def _is_visible(self, query: RecordQuery, kind: str, identifier: str, patient: str) -> bool:
+        if not may_be_hidden(query, kind):
+            readable, _ = await self._readable(query, await self._requester(query), patient)
+            return bool(listed_as(readable, kind, {identifier}))
+        try:
+            return bool((await self.read(replace(query, chart=patient), kind, identifier)).records)
+        except RequestError as failure:
+            if failure.fault is not NOT_FOUND:
+                raise
+            return False
 
     async def _remember(self, query: RecordQuery, requester: Requester, page: Page) -> Page:
         """Note whose records a page shows and refers to, so that the reader can read them by id at any gateway.
 
-        Return the page with the chart in each link to a file that would be ambiguous without it.
+        Return the page with the chart in each link to a file that could be ambiguous without it.
         """
         if query.caller.patient is not None:
             return page
+        files = defaultdict[str, set[str]](set)
         for one in page.records:
             self.locator.note_ids(query, one.patient or "", _names(one.item))
-        if not (files := {name for one in page.records for name in linked_files(one.item)}):
-            return page
-        met = await self.locator.charts_with(query, [f"Binary/{one}" for one in files])
-        listing = self.sessions.patients_by_id(requester, "Binary", files)
-        charts = {one: {*met.get(f"Binary/{one}", ()), *listing.get(one, ())} for one in files}
-        ambiguous = [one for one in files if len(charts[one]) > 1 or not self.locator.is_complete]
+            files[one.patient or ""].update(linked_files(one.item))
+        ambiguous = {patient: await self._ambiguous_files(requester, patient, ids) for patient, ids in files.items()}
         records = (
-            replace(one, item=with_chart_in_links(one.item, ambiguous, one.patient or ""))
-            if ambiguous and linked_files(one.item)
+            replace(one, item=with_chart_in_links(one.item, ids, one.patient or ""))
+            if (ids := ambiguous[one.patient or ""]) and linked_files(one.item)
             else one
             for one in page.records
         )
         return replace(page, records=tuple(records))
+
+    async def _ambiguous_files(self, requester: Requester, patient: str, ids: set[str]) -> set[str]:
+        """Return these ids of files, except those that are certain to be read in this patient's chart."""
+        listed = listed_as(self.sessions.last_listed(requester, patient), "Binary", ids) if ids else {}
+        if not listed or not self.locator.is_complete:
+            return ids
+        names = {f"Binary/{one}": records for one, records in listed.items()}
+        shared = await self._shared_ids(requester, _LINKS_SHARE).among(names)
+        return ids if shared is None else {one for one in ids if one not in listed or f"Binary/{one}" in shared}
 
     async def referenced(
         self,
@@ -476,11 +518,17 @@ class VaultReader:
     ) -> list[GrantedRecord]:
         """Decrypt the records under these keys. A file that was stored by itself becomes a DocumentReference."""
         found, opened = list[GrantedRecord](), await self.sessions.open(requester, [*wanted.values()])
+        is_taken = dict[tuple[bytes, str], bool]()
         for (key, one), content in zip(wanted.items(), opened, strict=True):
-            linked = await self._links.resolved(requester, one, content)
-            if (item := _item(one, one.duplicate or patient, linked)) is not None:
-                (record,) = self._grant(requester, one).for_records([item], one.duplicate or patient, [key])
-                found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
+            owner = one.duplicate or patient
+            if (item := _item(one, owner, await self._links.resolved(requester, one, content))) is None:
+                continue
+            for name in other_patient_ids(item, owner):
+                if (one.ticket.pid, name) not in is_taken:
+                    is_taken[one.ticket.pid, name] = await self._names_another_patient(one, name)
+                item = with_patient_id(item, name, owner) if is_taken[one.ticket.pid, name] else item
+            (record,) = self._grant(requester, one).for_records([item], owner, [key])
+            found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
         return found
 
     def _grant(self, requester: Requester, one: Readable) -> Grant:

@@ -6,12 +6,10 @@ Bundle. It notes what those references meant (`fhir/bundle_links.py`).
 
 import json
 from dataclasses import replace
-from typing import TypeAlias
 
 import msgspec
 from cachetools import TTLCache
 
-from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.clinical.elements import text
 from p2pledger.fhir.identity import is_server_id
 from p2pledger.gateway.precheck.requester import Requester
@@ -20,7 +18,7 @@ from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.reader import OpenedRecord
-from p2pledger.vault.custodian_wire import AllowedRecord, ListCosigned, SummaryPageReply
+from p2pledger.vault.custodian_wire import ListCosigned, SummaryPageReply
 from p2pledger.vault.summary_wire import WINDOW_RECORDS_MAX, ListSummaryPage, RecordOrigin, RecordWindow
 
 _ELEMENTS = {
@@ -32,8 +30,6 @@ _ELEMENTS = {
 _TARGET_CLASSES = {"Medication": "medication", "Device": "device"}
 _REMEMBERED_MAX, _REMEMBERED_S = 100_000, 60
 _MEMBERS = msgspec.json.Decoder(dict[str, msgspec.Raw])
-_Chart: TypeAlias = tuple[CustodianClient, bytes]
-"""A custodian, and a patient's pid there."""
 
 
 class VaultLinks:
@@ -62,7 +58,7 @@ class VaultLinks:
         reader, record = (requester.keys.account, requester.purpose), one.record
         if (known := self._known.get((*reader, record.ref))) is not None:
             return known
-        origins = await _origins(requester, _chart_of(one), record.resource_class, record.resource_type)
+        origins = await _origins(requester, one, record.resource_class, record.resource_type)
         served = await _served_names(requester, one, {target for origin in origins for _, target in origin.links})
         found: dict[RecordRef, dict[str, str]] = {record.ref: {}}
         for origin in origins:
@@ -73,12 +69,8 @@ class VaultLinks:
 
 async def source_server(requester: Requester, one: Readable) -> str:
     """Return the server that a record came from, or an empty string if that is unknown. Raises VaultUnreachable."""
-    return await server_in_chart(requester, _chart_of(one), one.record)
-
-
-async def server_in_chart(requester: Requester, chart: _Chart, record: AllowedRecord) -> str:
-    """Return what `source_server` does, for a record that is only listed."""
-    origins = await _origins(requester, chart, record.resource_class, record.resource_type, record.resource_id)
+    record = one.record
+    origins = await _origins(requester, one, record.resource_class, record.resource_type, record.resource_id)
     return next((origin.server for origin in origins if origin.ref == record.ref), "")
 
 
@@ -87,23 +79,19 @@ async def _served_names(requester: Requester, one: Readable, targets: set[str]) 
     found = {target: target for target in targets if is_server_id(target.partition("/")[2])}
     for kind, resource_class in _TARGET_CLASSES.items():
         if any(target.startswith(f"{kind}/") for target in targets - found.keys()):
-            for origin in await _origins(requester, _chart_of(one), resource_class, kind):
+            for origin in await _origins(requester, one, resource_class, kind):
                 found.setdefault(f"{kind}/{origin.name}", f"{kind}/{substitute_id(kind, origin.ref)}")
     return found
 
 
-def _chart_of(one: Readable) -> _Chart:
-    return one.custodian, one.ticket.pid
-
-
 async def _origins(
-    requester: Requester, chart: _Chart, resource_class: str, kind: str, identifier: str | None = None
+    requester: Requester, one: Readable, resource_class: str, kind: str, identifier: str | None = None
 ) -> list[RecordOrigin]:
-    """List the records of a type in a chart. A vault of release 0.3.0 has noted no links, and lists none."""
-    keys, (custodian, pid), found = requester.keys, chart, list[RecordOrigin]()
+    """List the records of a type in the chart of `one`. A vault of release 0.3.0 has noted no links, and lists none."""
+    keys, custodian, found = requester.keys, one.custodian, list[RecordOrigin]()
     while True:
         window = RecordWindow((resource_class,), (kind,), len(found), WINDOW_RECORDS_MAX, identifier, is_essential=True)
-        listing = ListSummaryPage(Bytes16(keys.organisation), Bytes16(pid), requester.purpose, (window,))
+        listing = ListSummaryPage(Bytes16(keys.organisation), Bytes16(one.ticket.pid), requester.purpose, (window,))
         question = listing if requester.colleague is None else ListCosigned(requester.colleague, listing)
         try:
             page = await custodian.links.ask(custodian.address, question, SummaryPageReply, keys.signing)

@@ -4,7 +4,7 @@ Every request checks the access with our node, and its list of records with the 
 release too. Only encrypted records are cached, and they are useless without the validators' shares.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -197,14 +197,18 @@ class VaultSessions:
         found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
-    def patients_by_id(self, requester: Requester, resource_type: str, ids: Collection[str]) -> dict[str, list[str]]:
-        """Return the patients whose charts have listed each record for this reader. This only says where to look."""
-        found = dict[str, list[str]]()
-        for session in self._of_reader(requester):
-            for record in (one.record for one in session.records if one.record.resource_type == resource_type):
-                if record.resource_id is not None and record.resource_id in ids:
-                    found.setdefault(record.resource_id, []).append(session.patient)
-        return found
+    def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
+        """Return the patients whose charts have listed a record for this reader. This only says where to look."""
+        name = (resource_type, identifier)
+        return [
+            session.patient
+            for session in self._of_reader(requester)
+            if any((one.record.resource_type, one.record.resource_id) == name for one in session.records)
+        ]
+
+    def last_listed(self, requester: Requester, patient: str) -> list[Readable]:
+        """Return the records of a chart as `records` last returned them. This only says where to look."""
+        return [one for session in self._of_reader(requester) if session.patient == patient for one in session.records]
 
     def open_patients(self, requester: Requester, now_ms: int) -> list[str]:
         """Return the patients whose charts the reader has last opened here, and can read without a new access."""

@@ -37,6 +37,7 @@ from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
+    ETAG,
     MALFORMED,
     VERSION_CONFLICT,
     Stored,
@@ -69,6 +70,7 @@ _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
+_OTHER_PATIENT = Fault(400, "invalid", "The record is about another patient than the one whose chart is being changed.")
 _STORED_FILE = Fault(405, "not-supported", "This document was stored as a file. Change it with 'record document'.")
 _log = structlog.get_logger()
 _CACHED_S, _RETRY_S = 60.0, 1.0
@@ -163,6 +165,7 @@ class VaultWriter:
     async def _check_update(self, query: RecordQuery, request: WriteRequest) -> _Update:
         """Check an update or a patch. The caller must have read the record's latest version."""
         if request.method == "PATCH":
+            query = await self._in_chart_of_version(query, request)
             _, request = await patched(self.records, query, request)
         identifier, match = str(request.identifier), request.match
         item = parse_resource(self._relative(request.data), request.resource_type)
@@ -170,6 +173,8 @@ class VaultWriter:
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
         patient = self._owner(query, "u", item)
+        if query.chart not in (None, patient) and await self.records.chart_meant(query, *name) != patient:
+            raise RequestError(_OTHER_PATIENT)
         held = await self.records.find_records(query, patient, [name])
         if not held:
             raise RequestError(NOT_FOUND)
@@ -187,6 +192,14 @@ class VaultWriter:
         await self._require_visible(query, patient, sources(item) - sources(before))
         new = next_version(before, item)
         return _Update(new, patient, earlier, new is not item)
+
+    async def _in_chart_of_version(self, query: RecordQuery, request: WriteRequest) -> RecordQuery:
+        """Name the chart that has the version in `If-Match`, unless the request names one itself."""
+        version = ETAG.fullmatch((request.match or "").strip())
+        if version is None or query.chart is not None:
+            return query
+        chart = await self.records.chart_meant(query, request.resource_type, str(request.identifier), version[1])
+        return replace(query, chart=chart)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
         item, patient, earlier, has_kept_labels = update

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
@@ -22,6 +23,7 @@ from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.connection import VaultAddress, open_vault
+from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Question
@@ -114,6 +116,21 @@ async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_pat
     assert (await outage.listed(), await refusal(hers, 0)) == (ALLERGIES - 1, Code.E_LABEL)
     assert ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
     assert (await outage.listed(), await refusal(hers, 1)) == (0, Code.E_REVOKED)
+
+
+async def test_a_stand_in_knows_which_ids_another_chart_uses(outage: Outage) -> None:
+    """The allergy is this patient's alone, so for any other chart its id is taken."""
+    await outage.brief()
+    names = ("AllergyIntolerance/1",)
+    stand_in, real = outage.stand_in.vault, outage.stand_in.vault.manifest
+    stand_in.manifest = lambda batch_id: _with_short_ids(real(batch_id))
+    question = FindSharedIds(ListAllowed(id16("Berg"), id16("another"), "TREAT"), (), (*names, "Basic/none"))
+    assert await outage.client.shared_ids(PHYSICIAN, question) == names
+
+
+def _with_short_ids(manifest):
+    """The sample's ids are UUIDs, which are not indexed."""
+    return replace(manifest, entries=tuple(replace(one, resource_id="1") for one in manifest.entries))
 
 
 async def test_a_stand_in_serves_only_on_the_custodians_terms(outage: Outage) -> None:

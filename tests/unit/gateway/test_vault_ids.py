@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.federation.aliases import Aliases
@@ -15,15 +16,17 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
-from p2pledger.gateway.sources.vault import VaultReader
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
+from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.http.errors import RequestError
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.vault.custodian_wire import FindSharedIds
 from tests.unit.client.readers import CUSTODIAN
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.two_hospitals import entries
 from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
-from tests.unit.health.world import BERG, PID
+from tests.unit.health.world import BERG, PATIENT, PID
 
 pytestmark = pytest.mark.slow
 BEN = id16("ben")
@@ -37,7 +40,7 @@ def chart_of(patient, server):
     records = [{"resourceType": "DocumentReference", "id": "1", "content": links, **about}]
     records += [{"resourceType": "Binary", "id": one, **text} for one in own]
     records += [{"resourceType": "Encounter", "id": one, "status": "finished", **about} for one in own]
-    doctor = {"performer": [{"reference": "Practitioner/1"}]}
+    doctor = {"performer": [{"reference": "Practitioner/1"}], "category": [{"coding": [{"code": "laboratory"}]}]}
     records += [finding(x, patient, encounter={"reference": f"Encounter/{x}"}, **about, **doctor) for x in "12"]
     records += [{"resourceType": "Practitioner", "id": "1", "name": [{"text": server}]}]
     listed = [{"fullUrl": f"https://{server}.example/{x['resourceType']}/{x['id']}", "resource": x} for x in records]
@@ -45,18 +48,18 @@ def chart_of(patient, server):
 
 
 @asynccontextmanager
-async def two_charts(folder, servers=("north", "south"), merges=()):
+async def two_charts(folder, servers=("north", "south"), merges=(), chart=chart_of, readers=("ann", "ben")):
     async with vault_place(folder, 3 if merges else 2, sample=False) as place:
         chain = place.hospital.ward.chain
         chain.register("ben", "patient", BERG, "Berg")
         PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, "ben"): Person(id16("Berg"), BEN)})
         consent = chain.consent(consent_id=id16("of ben"), pid=BEN, compartments=None, labels=(), actor_commits=())
-        assert chain.submit(key("ben"), consent) == Code.OK
+        assert "ben" not in readers or chain.submit(key("ben"), consent) == Code.OK
         for merge in merges:
             assert chain.submit(BERG, merge) == Code.OK
         for patient, server in zip((("ann", PID), ("ben", BEN)), servers, strict=True):
             chain.tick()
-            await place.custodian.take_in(chart_of(patient[0], server), [patient])
+            await place.custodian.take_in(chart(patient[0], server), [patient])
         chain.tick()
         yield place
 
@@ -76,9 +79,9 @@ def use_hints(place, hints):
 
 async def test_an_ambiguous_id_is_refused_until_the_request_names_the_chart(tmp_path):
     async with two_charts(tmp_path) as place:
-        assert await links_of(place, "ann") == ["Binary/1", "Binary/2"]
-        version = (await place.ask("GET", "Observation/1")).json()["meta"]["versionId"]
-        assert (await place.ask("GET", "Binary/1")).text == "ann"
+        assert await links_of(place, "ann") == ["Binary/1?patient=ann", "Binary/2"]
+        version = (await place.ask("GET", "Observation/1?patient=ann")).json()["meta"]["versionId"]
+        assert (await place.ask("GET", "Binary/2")).text == "ann"
         first, second = await links_of(place, "ben")
         assert (first, (await place.ask("GET", first)).text) == ("Binary/1?patient=ben", "ben")
         assert await statuses(place, second, "Encounter/2?patient=ben", "Binary/1?patient=nobody") == [404] * 3
@@ -93,6 +96,7 @@ async def test_an_ambiguous_id_is_refused_until_the_request_names_the_chart(tmp_
             assert entry["resource"]["valueString"] == patient
         place.claims = {"patient": "ann"}
         assert (await place.ask("GET", "Binary/1", scope="patient/*.rs")).text == "ann"
+        assert await statuses(place, "Binary/1?patient=ben", scope="patient/*.rs") == [404]
 
 
 async def test_a_record_that_a_chart_lacks_is_not_taken_from_another_but_a_shared_doctor_is_read(tmp_path):
@@ -102,6 +106,8 @@ async def test_a_record_that_a_chart_lacks_is_not_taken_from_another_but_a_share
         assert await statuses(place, "Encounter/2", "Practitioner/1") == [409, 200]
         # Ann's visit is outside this scope, so the answer must not show that it exists.
         assert await statuses(place, "Encounter/2", scope="user/Encounter.rs?status=planned") == [404]
+        for category, status in (("laboratory", 409), ("imaging", 404)):
+            assert await statuses(place, "Observation/1", scope=f"user/Observation.rs?category={category}") == [status]
 
 
 async def test_an_update_is_read_back_in_its_chart_and_stores_plain_links(tmp_path):
@@ -126,9 +132,9 @@ async def test_another_gateway_refuses_too_without_an_access_and_none_guesses_wi
             use_hints(place, hints)
             place.writing.records.sessions._sessions.clear()
 
-        for patient, link in (("ann", "Binary/1"), ("ben", "Binary/1?patient=ben")):
+        for patient in ("ann", "ben"):
             go_to_another_gateway()
-            assert (await links_of(place, patient))[0] == link
+            assert (await links_of(place, patient))[0] == f"Binary/1?patient={patient}"
         go_to_another_gateway()
         before = chain.executed
         assert (await statuses(place, "Binary/1", "Observation/1"), chain.executed) == ([409, 409], before)
@@ -170,7 +176,7 @@ async def test_a_vault_that_is_merged_into_the_chart_does_not_guess_either(tmp_p
         await statuses(place, "Patient?_id=ann")
         query, source = queries[0], ChartSource("Berg", id16("Berg"), vault, None, Aliases("v", None, Hints()))
         merged = MergedReader(ChartSource("Own", id16("Berg"), vault, None), [source])
-        for patient, link in (("ann", "Binary/at-v.1"), ("ben", "Binary/at-v.1?patient=ben")):
+        for patient, link in (("ann", "Binary/at-v.1?patient=ann"), ("ben", "Binary/at-v.1?patient=ben")):
             (letter,) = (await merged.search(query, ["DocumentReference"], patient, [("_id", "at-v.1")], WHOLE)).items
             assert letter.resource["content"][0]["attachment"]["url"] == link
         for kind in ("DocumentReference", "Binary"):
@@ -178,3 +184,141 @@ async def test_a_vault_that_is_merged_into_the_chart_does_not_guess_either(tmp_p
                 await merged.read(query, kind, "at-v.1")
             assert refused.value.fault.issue == "multiple-matches"
             assert (await merged.read(replace(query, chart="ann"), kind, "at-v.1")).records[0].patient == "ann"
+            forgetful = replace(merged, locator=Locator())
+            assert (await forgetful.read(replace(query, chart="ben"), kind, "at-v.1")).records[0].patient == "ben"
+
+
+def bundle(*records):
+    return json.dumps(
+        {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": x} for x in records]}
+    ).encode()
+
+
+def about(patient):
+    return {"subject": {"reference": f"Patient/{patient}"}}
+
+
+def forget_everything(place):
+    use_hints(place, Hints())
+    place.writing.records.sessions._sessions.clear()
+
+
+@pytest.mark.parametrize("readers", [("ann", "ben"), ("ann",)])
+async def test_a_stored_or_passed_on_id_of_another_patient_is_not_read_in_the_open_chart(tmp_path, readers):
+    """The reader has never met Ben's records, and it makes no difference whether she could."""
+    async with two_charts(tmp_path, readers=readers) as place:
+        await statuses(place, "Observation?patient=ann")
+        paths = ("Observation/1", "Binary/1", "Encounter/1/$everything", "Practitioner/1", "Encounter/2")
+        assert await statuses(place, *paths) == [409, 409, 409, 409, 200]
+        assert await statuses(place, "Observation/1?patient=ben&patient=ann", "Observation/9") == [404, 404]
+        await place.custodian.take_in(bundle({"resourceType": "Encounter", "id": "2", **about("ben")}), [("ben", BEN)])
+        assert await statuses(place, "Encounter/2") == [409]
+        assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert await statuses(place, "Observation/1") == [404]
+
+
+async def test_directory_records_from_unknown_servers_are_the_same_only_if_their_content_is(tmp_path):
+    def chart(patient, _):
+        named = {"1": "aspirin", "2": f"only for {patient}"}
+        drugs = [
+            {"resourceType": "Medication", "id": x, "meta": {"versionId": patient}, "code": {"text": y}}
+            for x, y in named.items()
+        ]
+        doctors = [{"resourceType": "Practitioner", "id": x, "name": [{"text": y}]} for x, y in named.items()]
+        orders = [
+            {"resourceType": "MedicationRequest", "id": patient + x, **about(patient)}
+            | {"medicationReference": {"reference": f"Medication/{x}"}, "requester": {"reference": f"Practitioner/{x}"}}
+            for x in named
+        ]
+        return bundle(*drugs, *doctors, *orders)
+
+    async with two_charts(tmp_path, chart=chart) as place:
+        paths = ("Medication/1", "Practitioner/1", "Medication/2", "Practitioner/2")
+        for patient in ("ann", "ben"):
+            await statuses(place, f"MedicationRequest?patient={patient}")
+            assert await statuses(place, *paths) == [200, 200, 409, 409]
+            drug = (await place.ask("GET", f"Medication/2?patient={patient}")).json()
+            assert drug["code"]["text"] == f"only for {patient}"
+
+
+async def test_a_write_reaches_only_the_chart_that_it_names(tmp_path):
+    async with two_charts(tmp_path) as place:
+
+        async def read(patient):
+            return (await place.ask("GET", f"Observation/1?patient={patient}")).json()
+
+        async def patch(url, path="/valueString", value="patched", **more):
+            body, media = [{"op": "replace", "path": path, "value": value}], "application/json-patch+json"
+            return await place.ask("PATCH", url, body, **{"Content-Type": media, **more})
+
+        of_ben, of_ann = await read("ben"), await read("ann")
+        tag = {"If-Match": f'W/"{of_ben["meta"]["versionId"]}"'}
+        refused = [
+            await patch("Observation/1"),
+            await patch("Observation/1?patient=ann", **tag),
+            await patch("Observation/1?patient=ann", "/subject/reference", "Patient/ben"),
+            await place.ask("PUT", "Observation/1?patient=ann", of_ben | {"valueString": "put"}),
+            await place.ask("PUT", "Observation/1", of_ben | about("ann")),
+            await place.ask("DELETE", "Observation/1?patient=ann"),
+        ]
+        assert [one.status_code for one in refused] == [409, 412, 400, 400, 412, 405]
+        forget_everything(place)
+        assert await read("ann") == of_ann
+        assert (await patch("Observation/1", **tag)).status_code == 409  # Only Ann's chart is open.
+        assert (await read("ben"), await read("ann")) == (of_ben, of_ann)
+        assert (await patch("Observation/1", **tag)).json()["subject"] == of_ben["subject"]
+        assert (await patch("Observation/1?patient=ben", value="again")).json()["valueString"] == "again"
+        answer = await place.ask("PUT", "Observation/1?patient=ben", await read("ben") | {"valueString": "put"})
+        assert (answer.status_code, (await read("ben"))["valueString"], await read("ann")) == (200, "put", of_ann)
+
+
+async def test_a_document_is_put_together_from_the_chart_that_is_named(tmp_path):
+    def chart(patient, _):
+        sections = [{"entry": [{"reference": "Observation/1"}]}]
+        letter = {"resourceType": "Composition", "id": "1", "title": patient, "section": sections, **about(patient)}
+        return bundle(letter, finding("1", patient, **about(patient)))
+
+    async with two_charts(tmp_path, chart=chart) as place:
+        for patient in ("ann", "ben"):
+            answer = await place.ask("GET", f"Composition/1/$document?patient={patient}")
+            letter, result = (one["resource"] for one in answer.json()["entry"])
+            assert (letter["title"], result["valueString"]) == (patient, patient)
+            assert await statuses(place, "Composition/1/$document") == [409]
+
+
+async def test_a_patient_is_not_served_under_an_id_that_is_somebody_elses_here(tmp_path):
+    async with two_charts(tmp_path) as place:
+        # On the server that these records come from, Ben's id is "ann".
+        records = bundle({"resourceType": "Patient", "id": "ann", "gender": "male"}, finding("7", "of ben"))
+        await place.custodian.take_in(records, [("ann", BEN)])
+        (result,) = entries(await place.ask("GET", "Observation?patient=ben&_id=7"), "match")
+        assert result["subject"] == {"reference": "Patient/ben"}
+        patient = (await place.ask("GET", "Patient/ben")).json()
+        assert (patient["id"], patient["gender"]) == ("ben", "male")
+        assert (await place.ask("PUT", "Observation/7", result | {"status": "amended"})).status_code == 200
+        assert (await place.ask("GET", "Observation/7?patient=ben")).json()["status"] == "amended"
+
+
+async def test_every_custodian_must_confirm_an_id_even_one_that_does_not_know_the_patient(tmp_path):
+    async with two_charts(tmp_path) as place:
+        reader, own = place.writing.records, place.custodian
+        # Berg's vault once more, as another member's: it has an Encounter/2, but in no chart that is known as Ann's.
+        other = CustodianClient(links := Links(own.links), own.address, id16("Tal"))
+        reader.vaults.append(VaultCustodian(other, "Tal", "urn:tal:patients", is_foreign=True))
+        assert await links_of(place, "ann") == ["Binary/1?patient=ann", "Binary/2?patient=ann"]
+        assert await statuses(place, "Encounter/2") == [409]
+        for links.failure in (Rejected(Code.E_FORMAT, "release 0.3.0"), Unavailable("down")):
+            answer = await place.ask("GET", "Encounter/2")
+            assert answer.status_code == 503 and "?patient=ID" in answer.text
+            assert await statuses(place, "Encounter/2?patient=ann") == [200]
+            assert await statuses(place, "Encounter/2", scope="user/Encounter.rs?status=planned") == [404]
+
+
+class Links:
+    def __init__(self, real):
+        self.real, self.failure = real, None
+
+    async def ask(self, address, question, *more):
+        if self.failure is not None and isinstance(question, FindSharedIds):
+            raise self.failure
+        return await self.real.ask(address, question, *more)

@@ -1,0 +1,98 @@
+"""A custodian knows which ids several charts use, whenever and however their records were stored."""
+
+import pytest
+
+from p2pledger.custodian.service import record_ids
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.record_ids import INDEXED, PROGRESS, USES, RecordIds
+from p2pledger.fhir.identity import is_globally_unique
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed, SharedIdsReply
+from p2pledger.vault.links import VaultConnectionPool
+from tests.unit.client.readers import CUSTODIAN, PHYSICIAN
+from tests.unit.custodian.stage import PARTNER, STRANGER
+from tests.unit.execution.ledger import id16
+from tests.unit.gateway.test_vault_ids import BEN, about, bundle, two_charts
+from tests.unit.gateway.vaults import finding
+from tests.unit.health.world import PID
+
+NAMES = ("Encounter/1", "Encounter/2", "Encounter/3")
+
+
+def question(pid, names=NAMES):
+    return FindSharedIds(ListAllowed(PHYSICIAN.organisation, pid, "TREAT"), names, ())
+
+
+async def shared(index, pid=PID):
+    return (await index.answer(PHYSICIAN.account, question(pid), is_partner=False)).names
+
+
+def another_service(place, tables):
+    return RecordIds(tables, place.hospital.ward.vault, place.hospital.dispatcher._lists)
+
+
+@pytest.mark.parametrize(
+    ("identifier", "is_unique"),
+    [
+        ("1", False),
+        ("0" * 31 + "1", False),
+        ("00000000-0000-0000-0000-000000000001", False),
+        ("file-" + "a1" * 16, True),
+    ],
+)
+def test_a_long_counter_is_not_taken_for_a_uuid(identifier, is_unique):
+    assert is_globally_unique(identifier) == is_unique
+
+
+@pytest.mark.slow
+async def test_the_index_is_built_in_steps_outlasts_its_records_and_notices_a_restore(tmp_path, monkeypatch):
+    async with two_charts(tmp_path) as place:
+        tables, vault = Tables(tmp_path / "office.db", CUSTODIAN), place.hospital.ward.vault
+        index = another_service(place, tables)
+        monkeypatch.setattr(record_ids, "PATIENCE_S", 0)
+        monkeypatch.setattr(record_ids, "_BATCHES_AT_ONCE", 1)
+        assert [await shared(index), await shared(index)] == [None, ("Encounter/1",)]
+        assert await shared(index, BEN) == ("Encounter/1", "Encounter/2")
+        for table in (USES, INDEXED, PROGRESS):
+            tables.delete(table, [name for name, _ in tables.all(table)])
+        assert [await shared(index), await shared(index)] == [None, ("Encounter/1",)]
+        for manifest in list(vault.chart(BEN)):
+            vault.drop_batch(manifest.batch_id)
+        assert await shared(another_service(place, tables)) == ("Encounter/1",)
+
+
+@pytest.mark.slow
+async def test_rows_of_format_1_are_read_and_a_newer_format_or_a_damaged_manifest_confirms_nothing(tmp_path):
+    async with two_charts(tmp_path) as place:
+        tables, vault = Tables(tmp_path / "office.db", CUSTODIAN), place.hospital.ward.vault
+        tables.put(
+            USES, {bytes.fromhex("fb9bce8250b2a7f62f878a186566b4ac"): bytes.fromhex("4116e17fcd8ea762") + bytes(16)}
+        )  # Ben's Encounter/3
+        index = another_service(place, tables)
+        assert (await shared(index), await shared(index, BEN)) == (NAMES[::2], NAMES[:2])
+        (taken,) = await place.custodian.take_in(bundle(finding("5", **about("ben"))), [("ben", BEN)])
+        sealed = vault.sealed_manifest(taken.ref.batch_id)
+        file = tmp_path / "vault" / "manifests" / taken.ref.batch_id.hex()
+        file.write_bytes(sealed[:-1] + bytes([sealed[-1] ^ 1]))
+        assert await shared(index) is None
+        file.write_bytes(sealed)
+        assert await shared(index) == NAMES[::2]
+        tables.put(PROGRESS, {b"": b"\2"})
+        assert await shared(index) is None
+
+
+@pytest.mark.slow
+async def test_a_partner_cannot_find_out_whose_a_hidden_record_is(tmp_path, nursery):
+    async with two_charts(tmp_path, readers=("ann",)) as place:
+        await place.custodian.take_in(bundle(finding("5", **about("ben"))), [("ben", BEN)])
+
+        async def ask(gateway, pid, reader=PHYSICIAN.signing):
+            links = VaultConnectionPool(nursery, place.hospital.ward.chain.chain, gateway)
+            asked = question(pid, ("Encounter/2", "Observation/5"))
+            return (await links.ask(place.custodian.address, asked, SharedIdsReply, reader)).names
+
+        assert await ask(PARTNER, PID) == ("Observation/5",)
+        assert await ask(PARTNER, BEN) == await ask(PARTNER, id16("nobody")) == ("Encounter/2", "Observation/5")
+        with pytest.raises(Rejected) as refused:
+            await ask(STRANGER, PID, None)
+        assert refused.value.code is Code.E_ROLE
