@@ -44,7 +44,7 @@ _LEFT_OUT = frozenset(
         *("staff searches", "staff search lists", "staff search list lengths", "recorded emergency searches"),
         *("medicine events", "medicine events begun", "medicine events declared errors"),
         *("medicine capture jobs", "medicine capture order"),
-        *("record ids", "record id batches", "record id index"),
+        *("id uses", "id index batches", "id index"),
     }
 )
 """The large or busy tables that readers can do without. A machine's copy of a shared database lacks them."""

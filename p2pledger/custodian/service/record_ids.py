@@ -27,7 +27,7 @@ from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import FindSharedIds, ListChanged, SharedIdsReply
 
-USES, INDEXED, PROGRESS = "record ids", "record id batches", "record id index"
+USES, INDEXED, PROGRESS = "id uses", "id index batches", "id index"
 PATIENCE_S = 2.0
 """How long a lookup works on the batches that are not indexed, before it answers that it cannot tell yet."""
 _FORMAT = 1
