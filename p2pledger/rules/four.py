@@ -10,7 +10,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction
 from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
-from p2pledger.health.access import emergency_sequences
+from p2pledger.health.access import break_glass, emergency_sequences
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed import readers
@@ -63,6 +63,7 @@ def _contracts(periods: Periods) -> Contracts:
         **granting.CONTRACTS,
         **proxy_contracts.CONTRACTS,
         **emergency_sequences.CONTRACTS,
+        break_glass.BtgReview: break_glass.review_unless_suspended,
         **readers.CONTRACTS,
         desk_recovery.DeskRecoverySet: desk_recovery.set_allowed_unless_frozen,
     }

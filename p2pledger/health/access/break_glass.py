@@ -221,6 +221,14 @@ def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
     )
 
 
+def review_unless_suspended(operation: BtgReview, call: Call, state: StateView) -> Outcome:
+    """Execute `BtgReview` in protocol version 4, which also refuses the auditors of a suspended organisation."""
+    outcome = review(operation, call, state)
+    if not directory.may_act(call.author, state):
+        raise Refused(Code.E_ROLE)
+    return outcome
+
+
 def _may_review(used: EmergencyAccess, call: Call, state: StateView) -> bool:
     """Return whether the author is the reader's organisation, the patient's custodian, or an auditor of either."""
     patient = directory.identity_of(used.pid, state)
