@@ -2,16 +2,18 @@
 
 import pytest
 
-from p2pledger.health.deployed import readers
+from p2pledger.health import state_keys
+from p2pledger.health.deployed import keys, readers
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader, ReaderGrant, ReaderGroup
 from p2pledger.health.identity.credentials import CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.deployed_world import EXPENSIVE, Chain
-from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, TAL
+from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, SEE, TAL, WALD
 
 PEOPLE = ("doctor", "billing", "monitor", "patient", "stranger")
 THE_DOCTOR = OneReader(id16("doctor"))
@@ -73,6 +75,27 @@ def test_a_grant_covers_its_readers_and_its_contract_until_it_is_withdrawn(chain
 def test_a_grant_does_not_reach_another_members_staff(chain):
     assert chain.submit(BERG, ContractReadersSet(ReaderGroup(None, "physician"), None, True)) == Code.OK
     assert who_reads(chain) == {"billing"}
+
+
+def test_a_grant_opens_only_the_rows_and_the_size_of_its_contract(chain):
+    def readable(name):
+        return [one for one in asked if readers.may_read_key(key(name).public, one, chain.now_ms, chain.state)]
+
+    of_a, of_b = ([keys.rows(name) + b"table\0key", keys.size(name)] for name in "ab")
+    asked = [*of_a, *of_b, keys.rows("ab"), keys.ROW + b"a\xff", keys.PROPOSAL + b"a", state_keys.identity(PID), b""]
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, "a", True)) == Code.OK
+    assert [readable(name) for name in ("doctor", "billing", "monitor")] == [of_a, of_a + of_b, []]
+
+
+def test_a_patient_reads_nothing_even_if_the_state_has_a_grant_for_her(chain):
+    chain.state.apply({keys.readers(id16("Berg")): encode([ReaderGrant(OneReader(PID), None)])})
+    assert who_reads(chain) == {"billing"}
+
+
+def test_a_suspended_organisation_cannot_grant_and_its_readers_are_stopped(chain):
+    assert chain.submit(BERG, OrganisationSuspend(id16("Tal")), cosigners=[SEE, WALD]) == Code.OK
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, None, True)) == Code.E_ROLE
+    assert who_reads(chain) == set()
 
 
 def test_reading_ends_with_the_role_and_with_suspension(chain):

@@ -11,6 +11,7 @@ from p2pledger.health import parameters, state_keys
 from p2pledger.health.access import break_glass, leases
 from p2pledger.health.access.leases import CLOSE, LEASE, NO_SCOPE, LeaseClose
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.key_release.policy import ReleaseClock, judge_access
 from p2pledger.health.registry import decode_operations
@@ -18,8 +19,8 @@ from p2pledger.node.client_port.lease_watch import ABOUT_EVERYBODY, ABOUT_SOMEBO
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.client.chain import Chain
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import DOCTOR, PID, TAL, World, account
+from tests.unit.execution.ledger import codes, hash32, id16, key
+from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PATIENT, PID, TAL, World, account
 
 GATEWAY, LEASE_ID = key("gateway"), LEASE + bytes(range(12))
 CLOSING = LeaseClose(LEASE_ID, 3, 5, hash32("head"))
@@ -94,6 +95,30 @@ def test_nothing_but_an_allowed_lease_can_be_closed(changes: dict[str, Any]) -> 
     assert not leases.is_opening(world.log()[0])
 
 
+def test_an_unknown_lease_cannot_be_closed_and_nobody_holds_a_denied_one() -> None:
+    world = with_gateway()
+    assert world.submit(GATEWAY, CLOSING) is Code.E_NOT_FOUND
+    world.decided(lease(world, purpose="HMARKT"))
+    assert not leases.is_held_by(leases.lease_of(LEASE_ID, world.state), account("gateway"))
+
+
+def test_an_emergency_or_a_request_for_named_records_is_no_lease(world: Chain) -> None:
+    assert leases.is_lease(lease(world))
+    assert not leases.is_lease(lease(world, purpose="BTG"))
+    assert not leases.is_lease(lease(world, records=(id16("record"),)))
+
+
+def test_only_a_leases_own_lines_open_and_close_it(world: Chain) -> None:
+    assert world.submit(GATEWAY, CLOSING) is Code.OK
+    opening, close = world.log()
+    for changes in ({"access_id": id16("access")}, {"purpose": "BTG"}):
+        assert not leases.is_opening(replace(opening, **changes))
+    for changes in ({"access_id": id16("access")}, {"basis": "btg"}, {"basis": "none"}, {"compartments": WHOLE}):
+        other = replace(close, **changes)
+        assert not leases.is_close(other) and leases.closes_in([opening, other]) == {}
+    assert leases.closes_in([close]) == {}, "the part of the log that was read begins after the opening"
+
+
 def test_a_reader_cannot_pass_a_request_off_as_a_close(world: Chain) -> None:
     assert world.decided(lease(world, access_id=CLOSE + LEASE_ID[4:])).is_allowed
     assert not leases.is_close(world.log()[1])
@@ -104,6 +129,27 @@ def test_a_false_count_of_answers_cannot_silence_the_break_glass_alarm(world: Ch
     window = parameters.of(world.state).break_glass_window(world.now_ms)
     counts = break_glass.counts_in(window, world.state.get(state_keys.organisation_rate(id16("Tal"))))
     assert counts.accesses == leases.COUNTED_ANSWERS_MAX
+
+
+@pytest.mark.parametrize(("answers", "accesses"), [(0, None), (1, None), (2, 2)])
+def test_a_close_counts_the_answers_after_the_first(world: Chain, answers: int, accesses: int | None) -> None:
+    effects = world.run(world.signed(GATEWAY, replace(CLOSING, answers=answers)))
+    written = effects.writes.get(state_keys.organisation_rate(id16("Tal")))
+    window = parameters.of(world.state).break_glass_window(world.now_ms)
+    assert codes(effects) == [Code.OK]
+    assert (written and break_glass.counts_in(window, written).accesses) == accesses
+
+
+@pytest.mark.parametrize(("reader", "purpose", "basis"), [("patient", "PATRQT", "owner"), ("son", "PWATRNY", "proxy")])
+def test_what_patients_and_proxies_read_does_not_dilute_the_alarm(reader: str, purpose: str, basis: str) -> None:
+    world = with_gateway()
+    world.register("son", "patient", BERG, "Berg")
+    attorney = ProxyGrant(PID, id16("son"), "attorney", ("read",), 0, FOREVER_MS, hash32("deed"))
+    assert world.submit(PATIENT, attorney) is Code.OK
+    request = lease(world, reader=key(reader), organisation=id16("Berg"), purpose=purpose, basis=None)
+    assert world.decided(request, key(reader)).basis == basis
+    assert world.submit(GATEWAY, CLOSING) is Code.OK
+    assert list(world.state.scan(state_keys.ORGANISATION_RATE)) == []
 
 
 def test_the_node_watches_every_kind_of_state_that_judging_a_lease_reads(world: Chain) -> None:
