@@ -8,9 +8,18 @@ from msgspec.structs import replace
 from p2pledger.client.patients import decode_consent_state, decode_consents
 from p2pledger.health import queries, state_keys
 from p2pledger.health.consent.blocks import ReaderBlock
-from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException, actor_commit, decode_consent
-from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
-from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.health.consent.contracts import (
+    ConsentRevoke,
+    PolicyException,
+    actor_commit,
+    consent_totals_of,
+    decode_consent,
+    load_all,
+)
+from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke, proxy_of
+from p2pledger.health.consent.proxy_consents import as_seen_by
+from p2pledger.health.consent.proxy_contracts import permits_labels
+from p2pledger.health.consent.proxy_limits import ProxyLimit, limited_from_ms, setting_of, starts_ms
 from p2pledger.health.consent.proxy_rules import (
     ConfidentialAge,
     NoConfidentialAge,
@@ -31,6 +40,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
+from tests.unit.health.consent_examples import consent
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN
 from tests.unit.health.guarded import AUNT, BROTHER, approvals, salt
 from tests.unit.health.policy_world import ALWAYS, NEVER, ONCE, Governed, requiring
@@ -52,10 +62,10 @@ class Family(Governed):
             self.register(name, "patient", BERG, "Berg")
             assert self.appoint(name) == OK
 
-    def appoint(self, name, kind="parent", pid=ANN):
+    def appoint(self, name, kind="parent", pid=ANN, **changes):
         powers = ("consent", "read", "erase")
         grant = ProxyGrant(pid, id16(name), kind, powers, 0, self.majority_ms, hash32("certificate"))
-        return self.submit(BERG, grant, cosigners=[TAL])
+        return self.submit(BERG, replace(grant, **changes), cosigners=[TAL])
 
     def limit(self, name="mother", sensitive="withheld", pid=ANN):
         assert self.submit(BERG, ProxyLimit(pid, id16(name), sensitive), cosigners=[TAL]) == OK
@@ -145,6 +155,21 @@ def test_the_age_limits_existing_parents_from_the_birthday_on(family):
     assert family.vote(NoConfidentialAge()).reads(labels=PSY) == OK
 
 
+def test_a_limit_by_age_starts_on_the_birthday_and_withholding_holds_at_all_times(family):
+    assert list(starts_ms(ANN, family.state)) == []
+    family.vote(FOURTEEN).limit("father")
+    assert list(starts_ms(ANN, family.state)) == [family.birthday_ms]
+    mother, father = (proxy_of(ANN, id16(name), family.state) for name in ("mother", "father"))
+    ended_early = replace(mother, terms=replace(mother.terms, valid_to_ms=DAY_MS))
+    assert limited_from_ms(father, family.state) == limited_from_ms(ended_early, family.state) == 0
+
+
+def test_the_default_setting_takes_no_room_in_the_state(family):
+    assert setting_of(ANN, id16("mother"), family.limit().state) == "withheld"
+    assert setting_of(ANN, id16("mother"), family.limit(sensitive="default").state) == "default"
+    assert family.state.get(state_keys.proxy_limit(ANN, id16("mother"))) is None
+
+
 def test_counting_back_is_never_late_and_at_most_a_day_early():
     for year in range(2024, 2028):
         for age in range(18):
@@ -192,6 +217,46 @@ def test_a_consent_from_before_version_4_is_narrowed_if_a_limited_proxy_may_have
     assert family.limit("father").seen_by("mother") == {id16("old")}
 
 
+@pytest.mark.parametrize(
+    ("signer", "changes", "code"),
+    [
+        ("parent", {"kind": "attorney"}, Code.E_LABEL),
+        ("guardian", {"kind": "guardian"}, Code.E_LABEL),
+        ("parent", {"kind": "guardian"}, OK),
+        ("guardian", {}, OK),
+        ("parent", {"powers": ("read",)}, OK),
+    ],
+)
+def test_only_a_proxy_with_the_power_and_the_capacity_may_have_signed_an_earlier_consent(signer, changes, code):
+    family = Family()
+    assert family.appoint("doctor", signer) == family.appoint("nurse", **changes) == OK
+    old = replace(family.for_her("old"), capacity="guardian" if signer == "guardian" else "proxy")
+    assert family.submit(DOCTOR, old) == OK
+    assert upgraded(family).limit("nurse").code(labels=PSY) == code
+
+
+def test_a_proxy_whose_period_is_over_cannot_have_signed_a_consent_that_is_in_force():
+    family = Family()
+    assert family.appoint("nurse", valid_to_ms=family.birthday_ms) == family.submit(FATHER, family.for_her("old")) == OK
+    upgraded(family).limit("nurse").now_ms = family.birthday_ms - 1_000
+    assert (family.code(labels=PSY), family.code(labels=PSY)) == (Code.E_LABEL, OK)
+
+
+def test_the_state_says_which_proxy_signed_a_consent(family):
+    assert family.submit(MOTHER, family.for_her("hers")) == family.submit(ANN_KEY, family.terms("own")) == OK
+    signers = [family.state.get(state_keys.consent_signer(ANN, id16(name))) for name in ("hers", "own")]
+    assert signers == [id16("mother"), None]
+
+
+@pytest.mark.parametrize(
+    ("labels", "listed", "names_labels"),
+    [(None, [None, PSY], True), (PSY, [None], True), (None, [None, ()], False), (PSY, [], False)],
+)
+def test_a_denying_base_permits_the_labels_that_it_or_any_of_its_exceptions_names(labels, listed, names_labels):
+    exceptions = tuple(PolicyException(labels=one) for one in listed)
+    assert permits_labels(consent(base="deny", labels=labels, exceptions=exceptions).terms) == names_labels
+
+
 def test_gateways_are_given_the_narrowed_consents(family):
     assert family.submit(MOTHER, family.for_her("hers")) == family.submit(ANN_KEY, family.terms("own")) == OK
     asked = (family.limit().now_ms, family.state)
@@ -219,6 +284,20 @@ def test_a_limited_proxy_neither_sees_nor_undoes_what_she_has_signed():
         DefaultRestore(id16("old"), "proxy"),
     ]
     assert {family.submit(MOTHER, one) for one in undoing} == {Code.E_CAPACITY}
+
+
+def test_a_limited_proxy_does_not_see_a_paper_form_even_if_a_proxy_signed_it(family):
+    assert family.appoint("mother", pid=TWIN) == OK
+    assert family.paper(pid=TWIN, capacity="proxy", valid_to_ms=family.majority_ms) == OK
+    seen = as_seen_by(account("mother"), [TWIN], family.now_ms, family.limit(pid=TWIN).state)
+    assert (load_all(TWIN, seen), status_of(TWIN, seen).paper, status_of(TWIN, seen).history) == ([], (), 0)
+
+
+def test_a_limited_proxy_does_not_set_aside_a_restriction_of_a_merged_identity(family):
+    assert family.merged().appoint("mother", pid=TWIN) == OK
+    assert family.submit(ANN_KEY, Restrict(id16("closed"), ANN, "patient", 0, FOREVER_MS)) == OK
+    around = PermissionGrant(family.for_her("around", pid=TWIN), (id16("closed"),))
+    assert family.limit().submit(MOTHER, around) == Code.E_CAPACITY
 
 
 def test_a_node_answers_a_limited_proxy_alike_with_and_without_hidden_consents():
@@ -267,6 +346,16 @@ def test_a_limited_proxy_adds_nobody_to_those_whom_she_lets_break_the_glass(fami
     assert (breaks_glass(friend), breaks_glass(None)) == (OK, Code.E_BTG_FORBIDDEN)
 
 
+def test_only_her_own_list_voids_a_limited_proxys_list_and_nothing_else_that_the_proxy_signed(family):
+    named = family.for_her("named", purposes=("HRESCH",), btg="named", btg_commits=(hash32("friend"),))
+    assert family.limit().submit(MOTHER, named, family.for_her("plain")) == OK
+    assert family.submit(ANN_KEY, family.terms("own", purposes=("HRESCH",))) == OK
+    assert family.break_glass() == Code.E_BTG_FORBIDDEN
+    hers = family.terms("her list", purposes=("HRESCH",), btg="named", btg_commits=(hash32("her doctor"),))
+    assert family.submit(ANN_KEY, hers) == OK
+    assert family.code(basis=id16("plain"), labels=PSY) == Code.E_LABEL
+
+
 def test_a_limited_proxy_does_not_end_her_ban_on_breaking_the_glass_under_a_merged_identity(family):
     assert family.submit(ANN_KEY, family.terms("ban", btg="never")) == OK
     assert family.merged().limit().appoint("mother", pid=TWIN) == family.appoint("father", pid=TWIN) == OK
@@ -290,6 +379,25 @@ def test_a_limited_proxy_leaves_her_room_for_consents_and_cannot_count_hers(monk
     without, with_one = (upgraded(Family()).limit() for _ in range(2))
     assert with_one.submit(ANN_KEY, with_one.terms("own")) == OK
     assert fill(without) == fill(with_one)
+
+
+@pytest.mark.parametrize(
+    ("limit", "total"), [("CONSENTS_PER_PATIENT_MAX", "count"), ("CONSENT_BYTES_PER_PATIENT_MAX", "size")]
+)
+def test_limited_proxies_can_fill_exactly_half_of_her_room(monkeypatch, limit, total):
+    measured, family = (upgraded(Family()).limit() for _ in range(2))
+    entries = (family.for_her("named", actor_commits=(hash32("GP"),)), PermissionGrant(family.for_her("with detail")))
+    assert measured.submit(MOTHER, *entries) == OK
+    half = getattr(consent_totals_of(ANN, measured.state), total)
+    for room, code in ((2 * half - 1, Code.E_QUOTA), (2 * half, OK)):
+        monkeypatch.setattr(limits, limit, room)
+        assert family.submit(MOTHER, *entries) == code
+
+
+def test_a_proxy_who_is_not_limited_can_use_all_the_room_that_is_left(family, monkeypatch):
+    monkeypatch.setattr(limits, "CONSENTS_PER_PATIENT_MAX", 4)
+    assert family.submit(MOTHER, *map(family.for_her, "abc")) == OK
+    assert [family.limit().submit(one, family.for_her("d")) for one in (MOTHER, FATHER)] == [Code.E_QUOTA, OK]
 
 
 def test_a_limited_proxy_cannot_ask_for_an_erasure(family):
