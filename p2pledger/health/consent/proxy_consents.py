@@ -105,13 +105,17 @@ def _signers(consent: Consent, time_ms: int, state: StateView) -> list[Proxy]:
     candidates = proxies.proxies_of(terms.pid, state)
     if known is not None:
         return [one for one in candidates if one.terms.proxy == known]
-    return [
-        one
-        for one in candidates
-        if "consent" in one.terms.powers
-        and (one.terms.kind == "guardian") == (terms.capacity == "guardian")
-        and time_ms < one.terms.valid_to_ms  # No consent outlasts its signer's period.
-    ]
+    return [one for one in candidates if _may_have_signed(one, consent, time_ms)]
+
+
+def _may_have_signed(proxy: Proxy, consent: Consent, time_ms: int) -> bool:
+    if proxy.granted >= consent.granted:  # This appointment may have replaced one with any powers, kind and period.
+        return True
+    return (
+        "consent" in proxy.terms.powers
+        and (proxy.terms.kind == "guardian") == (consent.terms.capacity == "guardian")
+        and time_ms < proxy.terms.valid_to_ms  # No consent outlasts its signer's period.
+    )
 
 
 def _with(writes: Writes, state: StateView) -> StateView:

@@ -39,7 +39,7 @@ from p2pledger.node.client_port.merged_consents import bare_consents, consent_st
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
+from tests.unit.execution.ledger import GENESIS_MS, HOUR_MS, hash32, id16, key
 from tests.unit.health.consent_examples import consent
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN
 from tests.unit.health.guarded import AUNT, BROTHER, approvals, salt
@@ -240,6 +240,24 @@ def test_a_proxy_whose_period_is_over_cannot_have_signed_a_consent_that_is_in_fo
     assert family.appoint("nurse", valid_to_ms=family.birthday_ms) == family.submit(FATHER, family.for_her("old")) == OK
     upgraded(family).limit("nurse").now_ms = family.birthday_ms - 1_000
     assert (family.code(labels=PSY), family.code(labels=PSY)) == (Code.E_LABEL, OK)
+
+
+@pytest.mark.parametrize("changes", [{"powers": ("read",)}, {"kind": "guardian"}, {"valid_to_ms": GENESIS_MS + DAY_MS}])
+def test_appointing_a_limited_proxy_anew_does_not_open_sensitive_records_through_an_earlier_consent(changes):
+    family = Family()
+    assert family.submit(MOTHER, family.for_her("old"), ProxyRevoke(ANN, id16("mother"))) == OK
+    assert upgraded(family).appoint("mother", **changes) == OK
+    family.limit().now_ms += DAY_MS
+    assert (family.code(labels=PSY), family.code()) == (Code.E_LABEL, OK)
+
+
+def test_a_proxy_who_was_appointed_anew_in_the_block_of_a_consent_may_have_signed_it():
+    family = Family()
+    reading = ProxyGrant(ANN, id16("mother"), "parent", ("read",), 0, family.majority_ms, hash32("certificate"))
+    signing = family.signed(MOTHER, family.for_her("old"), ProxyRevoke(ANN, id16("mother")))
+    block = family.run(signing, family.signed(BERG, reading, cosigners=[TAL]))
+    assert [one.receipt.code for one in block.receipts] == [OK, OK]
+    assert upgraded(family).limit().code(labels=PSY) == Code.E_LABEL
 
 
 def test_the_state_says_which_proxy_signed_a_consent(family):

@@ -41,6 +41,7 @@ class Entry:
     is_against_default: bool = False
     is_block: bool = False
     # What the model adds later:
+    granted_ms: int = 0
     signer: bytes | None = None
     """The proxy who signed it, where the chain records that."""
     replaces_default: bool = False

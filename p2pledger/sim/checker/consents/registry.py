@@ -58,6 +58,7 @@ class Proxy:
     from_ms: int
     to_ms: int
     is_by_patient: bool
+    appointed_ms: int
     has_ended: bool = False
     sensitive: str = "default"
 
@@ -134,8 +135,11 @@ class Registry:
         proxies = self.proxies[entry.pid]
         if entry.signer is not None:
             return [proxies[entry.signer]]
+        if entry.capacity == "patient":
+            return []
+        newer = [one for one in proxies.values() if one.appointed_ms >= entry.granted_ms]
         able = (one for one in proxies.values() if "consent" in one.powers and time_ms < one.to_ms)
-        return [one for one in able if entry.capacity == capacity_of(one)]
+        return newer + [one for one in able if one not in newer and entry.capacity == capacity_of(one)]
 
     def is_confidential(self, entry: Entry, time_ms: int) -> bool:
         """Return whether somebody other than a limited proxy may have signed a consent."""
@@ -180,13 +184,15 @@ class Registry:
         tag, pid, did, *rest = operation
         if tag == Tag.ProxyGrant:
             kind, powers, from_ms, to_ms, _ = rest
-            self.proxies[pid][did] = Proxy(pid, did, kind, powers, from_ms, to_ms, self.people[pid].key == call.sender)
+            is_by_patient = self.people[pid].key == call.sender
+            self.proxies[pid][did] = Proxy(pid, did, kind, powers, from_ms, to_ms, is_by_patient, call.time_ms)
         elif tag == Tag.ProxyRevoke:
             self.proxies[pid][did].has_ended = True
         else:
             self.proxies[pid][did].sensitive = rest[0]
 
     def _add(self, entry: Entry, call: Call) -> Entry:
+        entry.granted_ms = call.time_ms
         if call.rules < RESTRICTIONS_FROM:
             entry.replaces_default = not entry.base.readers and not (entry.is_paper and entry.only_denies)
         elif entry.capacity != "patient" and not entry.is_paper:
