@@ -7,7 +7,7 @@ import pytest
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoke, actor_commit, load_all
 from p2pledger.health.identity.credentials import Group
-from p2pledger.health.identity.personal_groups import personal_handle
+from p2pledger.health.identity.personal_groups import personal_among, personal_handle
 from p2pledger.health.key_release.policy import ReleaseClock, judge_access
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consent_replacement import contradicted
@@ -73,3 +73,10 @@ def test_a_wallet_does_not_revoke_a_block_as_superseded() -> None:
     world = Enrolled().claimed()
     assert world.submit(ANN_KEY, block("person", "doctor")) == Code.OK
     assert contradicted(world.terms("nobody", base="deny"), load_all(ANN, world.state), world.now_ms) == []
+
+
+def test_an_employers_personal_groups_are_listed_in_order_and_once() -> None:
+    """The order enters a block's commitments, so it must be the same on every node."""
+    own = sorted(personal_handle(id16("Berg"), hash32(str(number))) for number in range(16))
+    foreign = personal_handle(id16("Tal"), hash32("Weber"))
+    assert personal_among([*reversed(own), foreign, *own], id16("Berg")) == tuple(own)

@@ -3,6 +3,7 @@
 import pytest
 
 from p2pledger.health import state_keys
+from p2pledger.health.consent.proxies import DeceasedMark
 from p2pledger.health.enrolment.desk_recovery import USABLE_MS, DeskRecoverySet, PatientReclaim, RecoveryOffer
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.directory import KeyRotate
@@ -16,11 +17,11 @@ NEW_KEY = key("new phone")
 OFFER = RecoveryOffer(ANN, account("code"), id16("clerk"))
 
 
-def offered(wait_ms: int = DAY_MS) -> Enrolled:
+def offered() -> Enrolled:
     world = Enrolled().claimed()
     assert world.submit(ANN_KEY, DeskRecoverySet(ANN, is_allowed=True)) == Code.OK
     assert world.submit(BERG, OFFER, cosigners=[CLERK]) == Code.OK
-    world.now_ms += wait_ms
+    world.now_ms += DAY_MS
     return world
 
 
@@ -46,9 +47,29 @@ def test_a_code_needs_the_patients_leave_her_custodian_and_a_clerk() -> None:
     assert (world.submit(TAL, OFFER, cosigners=[CLERK]), world.submit(BERG, OFFER)) == (Code.E_ROLE, Code.E_COSIGNERS)
 
 
-def test_a_code_works_neither_early_nor_late() -> None:
-    assert reclaim(offered(DAY_MS - 60_000)) == Code.E_TIMELOCK
-    assert reclaim(offered(DAY_MS + USABLE_MS)) == Code.E_EXPIRED
+@pytest.mark.parametrize(
+    ("wait_ms", "code"),
+    [
+        (DAY_MS - 1, Code.E_TIMELOCK),
+        (DAY_MS, Code.OK),
+        (DAY_MS + USABLE_MS - 1, Code.OK),
+        (DAY_MS + USABLE_MS, Code.E_EXPIRED),
+    ],
+)
+def test_a_code_works_neither_early_nor_late(wait_ms: int, code: Code) -> None:
+    world = offered()
+    world.now_ms = world.history()[-1].time_ms + wait_ms
+    assert reclaim(world) == code
+
+
+def test_a_pending_code_is_not_issued_again() -> None:
+    assert offered().submit(BERG, OFFER, cosigners=[CLERK]) == Code.E_DUP
+
+
+def test_a_code_does_not_work_after_a_death() -> None:
+    world = offered()
+    assert world.submit(BERG, DeceasedMark(ANN, True, hash32("certificate")), cosigners=[TAL]) == Code.OK
+    assert reclaim(world) == Code.E_DECEASED
 
 
 @pytest.mark.parametrize("is_allowed", [True, False])

@@ -118,7 +118,7 @@ def test_a_frozen_key_can_cancel_and_forbid_recovery_at_the_desk_but_not_allow_i
     assert world.submit(BERG, RecoveryOffer(ANN, account("recovery code"), id16("clerk")), cosigners=[CLERK]) == OK
     assert world.freeze().submit(ANN_KEY, allow) == OK
     assert desk_recovery_of(ANN, world.state).pending is None
-    assert [world.submit(ANN_KEY, one) for one in (forbid, allow)] == [OK, Code.E_FROZEN]
+    assert [world.submit(ANN_KEY, one) for one in (forbid, forbid, allow)] == [OK, OK, Code.E_FROZEN]
 
 
 def test_version_3_still_lets_a_frozen_key_do_so():

@@ -73,6 +73,7 @@ def test_the_last_of_two_changes_counts(guarded: Guarded) -> None:
         ({"threshold": 4}, Code.E_GUARDIANS),
         ({"guardians": (commit(AUNT), commit(AUNT))}, Code.E_GUARDIANS),
         ({"guardians": tuple(reversed(sorted_commits([commit(AUNT), commit(BROTHER)])))}, Code.E_GUARDIANS),
+        ({"guardians": sorted_commits([commit(AUNT), commit(AUNT), commit(BROTHER)])}, Code.E_GUARDIANS),
         ({"capsule": hash32("capsule")}, Code.E_GUARDIANS),
         ({"key_epoch": 1}, Code.E_GUARDIANS),
         ({"delay_ms": HOUR_MS - 1}, Code.E_TIMELOCK),
@@ -80,6 +81,7 @@ def test_the_last_of_two_changes_counts(guarded: Guarded) -> None:
         ({"pid": id16("nobody")}, Code.E_NOT_FOUND),
         ({"pid": id16("doctor")}, Code.E_NOT_FOUND),
         ({"delay_ms": HOUR_MS}, Code.OK),
+        ({"delay_ms": limits.RECOVERY_DELAY_MS_MAX}, Code.OK),
         ({"capsule": hash32("capsule"), "key_epoch": 1}, Code.OK),
     ],
 )
@@ -140,6 +142,7 @@ def test_guardians_end_a_freeze(guarded: Guarded) -> None:
     assert guarded.unfreeze(AUNT, until_ms=until_ms) == Code.E_THRESHOLD
     assert guarded.unfreeze(AUNT, COUSIN, until_ms=until_ms + 1) == Code.E_STATE
     assert guarded.unfreeze(AUNT, COUSIN, until_ms=until_ms) == Code.OK
+    assert guarded.unfreeze(AUNT, COUSIN, until_ms=until_ms) == Code.E_STATE
     assert world.grant() == Code.OK
 
 
@@ -196,3 +199,9 @@ def test_a_patient_without_guardians_is_frozen_by_nobody() -> None:
     guarded = Guarded.__new__(Guarded)
     guarded.world = World()
     assert guarded.freeze(AUNT, BROTHER, until_ms=guarded.world.now_ms + DAY_MS) == Code.E_GUARDIANS
+
+
+def test_only_patients_are_frozen(guarded: Guarded) -> None:
+    until_ms = Millis(guarded.world.now_ms + DAY_MS)
+    approved = approvals((AUNT, BROTHER), freeze_bytes(guarded.world.chain, id16("doctor"), until_ms))
+    assert guarded.world.submit(BERG, Freeze(id16("doctor"), until_ms, approved)) == Code.E_NOT_FOUND

@@ -2,6 +2,7 @@
 
 import pytest
 
+from p2pledger.execution.governance import CastVote, Periods, ProposalMade, Voted
 from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.directory import OrganisationRegister
@@ -17,6 +18,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.rules import three
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.execution.members import NAMES, Members, removal
 
@@ -85,6 +87,45 @@ def test_votes_lapse(five: Members) -> None:
     assert may_act(five, "Wald") and numbers(five) == (2,)
 
 
+def test_a_proposal_is_open_up_to_its_last_millisecond(five: Members) -> None:
+    last_ms = five.now_ms + limits.PROPOSAL_VOTE_MS
+    assert propose(five, SUSPEND, "Berg") == {Code.OK}
+    five.now_ms = last_ms
+    assert propose(five, SUSPEND, "Tal") == {Code.OK}
+    five.now_ms = last_ms
+    assert five.vote("See") == Code.OK
+    assert not may_act(five, "Wald")
+
+
+def test_events_announce_a_proposal_and_each_vote(five: Members) -> None:
+    def events(name: str, operation: OrganisationPropose | CastVote) -> list[bytes]:
+        return list(five.run(five.signed(key(name), operation)).receipts[0].events)
+
+    berg, tal = id16("Berg"), id16("Tal")
+    assert events("Berg", OrganisationPropose(SUSPEND)) == [encode(ProposalMade(1, berg)), encode(Voted(1, berg, True))]
+    for agrees in (True, False):
+        assert events("Tal", CastVote(1, agrees)) == [encode(Voted(1, tal, agrees))]
+
+
+def test_votes_are_kept_sorted(five: Members) -> None:
+    first, second = sorted(("Berg", "Tal"), key=id16)
+    propose(five, SUSPEND, second, first)
+    assert [voter for voter, _ in open_proposals(five.state)[0].votes] == [id16(first), id16(second)]
+
+
+def test_a_proposal_stays_open_when_another_takes_its_key_but_cannot_be_adopted(five: Members) -> None:
+    assert propose(five, clinic("Rival", account="Clinic"), "Berg", "Tal") == {Code.OK}
+    assert propose(five, clinic("Clinic"), "Berg", "Tal", "See") == {Code.OK}
+    assert numbers(five) == (1,)
+    assert five.vote("See", 1) == Code.E_DUP
+
+
+def test_other_periods_of_governance_leave_these_proposals_in_place(five: Members) -> None:
+    five.application = three.rules_with(Periods(notice_ms=1))
+    assert propose(five, SUSPEND, "Berg", "Tal", "See") == {Code.OK}
+    assert not may_act(five, "Wald")
+
+
 def test_a_signed_draft_closes_the_proposals_about_its_organisation(five: Members) -> None:
     propose(five, SUSPEND, "Berg")
     assert five.submit(key("Berg"), SUSPEND, cosigners=[key("Tal"), key("See")]) == Code.OK
@@ -94,6 +135,8 @@ def test_a_signed_draft_closes_the_proposals_about_its_organisation(five: Member
 def test_what_could_never_be_adopted_is_refused_at_once(five: Members) -> None:
     assert propose(five, REKEY, "Berg") == propose(five, RESUME, "Berg") == {Code.E_STATE}
     assert propose(five, clinic("Clinic", account="Tal"), "Berg") == {Code.E_DUP}
+    no_key = OrganisationRegister(id16("Clinic"), "Clinic", "hospital", AccountKey(bytes(32)), hash32("box"))
+    assert propose(five, no_key, "Berg") == {Code.E_FORMAT}
     assert propose(Members("Berg", "Wald", rules=3), SUSPEND, "Berg") == {Code.E_ROLE}
 
 
@@ -101,6 +144,7 @@ def test_open_registrations_are_limited_and_do_not_delay_a_suspension(five: Memb
     for number in range(OPEN_PER_MEMBER_MAX):
         assert propose(five, clinic(f"Clinic {number}"), "Berg") == {Code.OK}
     assert propose(five, clinic("One more"), "Berg") == {Code.E_QUOTA}
+    assert propose(five, clinic("One more"), "Tal") == {Code.OK}
     assert propose(five, SUSPEND, "Berg") == propose(five, clinic("Clinic 0"), "Tal", "See") == {Code.OK}
     assert may_act(five, "Clinic 0") and not may_act(five, "Clinic 1")
 
