@@ -218,8 +218,10 @@ def test_a_vote_counts_for_exactly_14_days(world, late_ms, opens):
     assert vote(world, SEE).is_adopted == policy_of(world.state).opens == opens
 
 
-def test_a_suspended_member_counts_neither_for_nor_against(world):
-    vote(world, WALD)
+@pytest.mark.parametrize("has_voted", [False, True])
+def test_a_suspended_member_counts_neither_for_nor_against(world, has_voted):
+    if has_voted:
+        vote(world, WALD)
     assert world.submit(BERG, OrganisationSuspend(id16("Wald")), cosigners=[TAL, SEE]) == OK
     assert [vote(world, voter).is_adopted for voter in (BERG, TAL)] == [False, True]
 
