@@ -42,6 +42,7 @@ class IdentityRegister(Record, frozen=True, tag=2):
     Sent by the identity's own key and cosigned by its organisation.
 
     Refused with E_ROLE (not sent by `key`, or not cosigned by the organisation) or E_DUP (the did or key is taken).
+    From protocol version 4 on, an organisation's id counts as taken too.
     """
 
     did: Bytes16
@@ -247,7 +248,13 @@ def organisation_by_key(account: AccountKey, state: StateView) -> Organisation |
     owner = key_owner(account, state)
     if owner is None or owner.kind != "organisation" or owner.retired is not None:
         return None
-    return organisation_of(owner.id, state)
+    organisation = organisation_of(owner.id, state)
+    assert organisation is not None, "a key's organisation was registered with it"
+    # An identity with the same id can have overwritten the organisation's key history, so that a change of keys did not
+    # mark the old one as retired. Such a key keeps working until protocol version 4, which sets CONSENT_RULE.
+    if organisation.account != account and state.get(state_keys.CONSENT_RULE) is not None:
+        return None
+    return organisation
 
 
 def may_act(account: AccountKey, state: StateView) -> bool:
@@ -382,6 +389,14 @@ def register_identity(operation: IdentityRegister, call: Call, state: StateView)
         },
         events=[encode(IdentityRegistered(operation.did, operation.kind, operation.organisation))],
     )
+
+
+def register_identity_unless_organisation(operation: IdentityRegister, call: Call, state: StateView) -> Outcome:
+    """Execute `IdentityRegister` in protocol version 4. Identities and organisations share dids and key histories."""
+    outcome = register_identity(operation, call, state)
+    if organisation_of(operation.did, state) is not None:
+        raise Refused(Code.E_DUP)
+    return outcome
 
 
 def rotate_key(operation: KeyRotate, call: Call, state: StateView) -> Outcome:
