@@ -2,16 +2,22 @@
 
 import pytest
 
+from p2pledger.health import state_keys
 from p2pledger.health.key_release import deposit_usage, deposits, lost_shares
-from p2pledger.health.key_release.deposits import DepositKey
+from p2pledger.health.key_release.deposit_usage import TableUse
+from p2pledger.health.key_release.deposits import DepositAck, DepositKey, bits_of
 from p2pledger.health.key_release.lost_shares import LostShares
+from p2pledger.health.records.batches import CompartmentCount
 from p2pledger.health.records.versions import RecordSupersede, Revision
+from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import two
-from tests.unit.execution.ledger import id16
+from p2pledger.threshold.long_term import ThresholdKey
+from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.one_time import OneTimeChart, secret_of
 from tests.unit.health.test_versions import erase
-from tests.unit.health.world import World
+from tests.unit.health.world import ALLERGY, World, batch
 
 BERG = id16("Berg")
 
@@ -85,3 +91,52 @@ def test_what_would_lose_its_last_holders_is_named(chart: OneTimeChart) -> None:
     assert lost_shares.lost_in(chart.world.state, (a, b)) == LostShares((), {BERG: chart.n})
     uses = deposit_usage.uses(chart.world.state)
     assert lost_shares.lost((a, b), (a,), (), [chart.table], uses) == LostShares((), {}), "shut already"
+
+
+@pytest.fixture
+def large(chart):
+    """The chart, with a batch of 70 records for which there are no capsules."""
+    chart.batch_id, chart.n = id16("large"), 70
+    made = batch(batch_id=chart.batch_id, n=chart.n, compartments=(CompartmentCount(ALLERGY, chart.n),))
+    assert chart.world.submit(key("Berg"), made) == Code.OK
+    return chart
+
+
+@pytest.mark.parametrize("index", [32, 69])
+def test_every_record_of_a_large_batch_counts_until_it_is_erased(large, index):
+    for keeper in large.keepers[:3]:
+        assert large.acknowledge(keeper, 0, 31, 32, 69) == Code.OK
+    assert needed(large) == {large.table.number: 4}
+    erase(large.world, (large.batch_id, index))
+    assert needed(large) == {large.table.number: 3}
+
+
+def test_a_batch_that_is_erased_whole_needs_no_table(chart):
+    chart.deposit()
+    erase(chart.world, (chart.batch_id, 0), chart.n)
+    assert deposit_usage.uses(chart.world.state) == {}
+
+
+def test_the_counts_are_stored_in_the_order_of_the_tables(large):
+    """Whichever table was needed first, because equal counts must give equal bytes."""
+    large.deposit()
+    for keeper in large.keepers[:3]:
+        assert large.world.submit(keeper.node, DepositAck(id16("batch"), 3, bits_of([0]))) == Code.OK
+    assert large.world.state.get(state_keys.table_use(BERG)) == encode(TableUse(((3, 1), (4, 70))))
+
+
+def test_a_chain_that_adopts_the_rules_stores_no_count_of_zero():
+    chart = OneTimeChart(World(), n=2)
+    chart.deposit(2)
+    chart.world.state.apply(two.RULES.opening_writes(chart.world.state))
+    assert deposit_usage.uses(chart.world.state) == {}
+
+
+def test_secrets_with_no_holder_to_spare_are_lost_with_the_next(chart):
+    a, b, c, _ = chart.table.holders
+    keys = [
+        ActiveKey(ThresholdKey(epoch, 0, len(holders), (hash32("commitment"),) * len(holders)), holders, 1, 0)
+        for epoch, holders in ((1, (a, b)), (2, (a, b, c)))
+    ]
+    uses = {BERG: {chart.table.number: 5}}
+    assert lost_shares.lost((a, b, c), (a, b), keys, [chart.table], uses) == LostShares((2,), {BERG: 5})

@@ -59,6 +59,7 @@ DECLARED: dict[str, Any] = {
 def test_what_was_declared_is_released() -> None:
     assert check_declared(replace(REQUEST, **DECLARED), REF, LEAF) == Code.OK
     assert check_declared(replace(REQUEST, labels=DECLARED["labels"]), REF, LEAF) == Code.OK, "nothing else was said"
+    assert check_declared(replace(REQUEST, labels=LEAF.labels, authors=LEAF.authors), REF, LEAF) == Code.OK
 
 
 @pytest.mark.parametrize(

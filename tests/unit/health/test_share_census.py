@@ -6,13 +6,18 @@ from p2pledger.health import state_keys
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposit_usage import TableUse
 from p2pledger.health.key_release.deposits import DepositKey
-from p2pledger.health.key_release.share_census import Holdings, count_shares, endangered
+from p2pledger.health.key_release.share_census import ABANDONED_MS, Holdings, ShareCount, count_shares, endangered
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
+from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.encryption import BoxSecret
+from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 from tests.unit.execution.ledger import id16, key
-from tests.unit.execution.members import NAMES, newcomer, validator
+from tests.unit.execution.members import NAMES, Members, newcomer, validator
+from tests.unit.health.ceremonies import hold, keepers_of
+from tests.unit.health.one_time import announce, secret_of
 from tests.unit.health.test_holder_rules import Consortium
 
 HOLDS, NOTHING, OLD_RELEASE = Holdings(((1, 0),), ()), Holdings((), ()), None
@@ -84,3 +89,73 @@ def test_deposit_keys_are_counted_for_the_tables_that_records_need():
     assert [(one.number, one.lacking) for one in endangered(counts, without(members, "Wald"), 3)] == [
         (table, (node("Tal"),))
     ]
+
+
+def test_only_a_share_of_this_key_that_is_not_outdated_counts():
+    """A node may have stored the share of a resharing that is not active yet."""
+    members = Members(*NAMES[:4])
+    keepers = keepers_of(members)
+    hold(members, CeremonyId(1, 0, 0), keepers)
+    hold(members, CeremonyId(1, 1, 0), keepers)
+    sharings = {"Berg": (1, 1), "Tal": (1, 2), "See": (1, 0), "Wald": (2, 1)}
+    (count,) = counted(members, **{name: Holdings((sharing,), ()) for name, sharing in sharings.items()})
+    assert (set(count.holding), set(count.lacking)) == ({node("Berg"), node("Tal")}, {node("See"), node("Wald")})
+
+
+def test_a_validator_that_missed_the_ceremony_is_not_presumed_to_have_a_share():
+    members = Members(*NAMES[:4])
+    absent, *present = keepers_of(members)
+    hold(members, CeremonyId(1, 0, 0), present)
+    (count,) = counted(members, **dict.fromkeys(NAMES[:4], OLD_RELEASE))
+    assert (count.lacking, set(count.presumed)) == ((absent.node.public,), {one.node.public for one in present})
+
+
+def test_a_resharing_is_shown_with_its_failures_until_it_is_abandoned():
+    members = Members(*NAMES[:4])
+    keepers = keepers_of(members)
+    hold(members, CeremonyId(1, 0, 0), keepers)
+
+    def progress(time_ms):
+        (count,) = count_shares(members.present.validators, {}, members.state, time_ms)
+        return count.is_resharing, count.failures
+
+    assert progress(members.now_ms) == (False, 0)
+    for attempt in range(2):
+        begun_ms = members.now_ms
+        assert keepers[0].speak(CeremonyId(1, 1, attempt)) == Code.OK
+        assert progress(begun_ms) == (True, attempt)
+        members.now_ms = begun_ms + limits.CEREMONY_PHASE_MS
+        assert progress(members.now_ms) == (False, attempt + 1)
+    assert progress(begun_ms + ABANDONED_MS) == (False, 2)
+    assert progress(begun_ms + ABANDONED_MS + 1) == (False, 0)
+
+
+def test_a_node_holds_a_table_only_with_one_of_its_keys():
+    members = Members(*NAMES[:4])
+    table = announce(members, keepers_of(members))
+    members.state.apply({state_keys.table_use(id16("Berg")): encode(TableUse(((table.number, 1),)))})
+    own = table.boxes[table.index_of(validator("Berg")) - 1]
+    (count,) = counted(members, Berg=Holdings((), (own,)), Tal=Holdings((), (sha256(b"after a loss"),)))
+    assert (count.is_table, count.holding, count.lacking) == (True, (node("Berg"),), (node("Tal"),))
+
+
+def test_tables_are_listed_oldest_first():
+    members = Members(*NAMES[:4])
+    keepers = keepers_of(members)
+    announce(members, keepers)
+    for keeper in keepers:
+        assert members.submit(keeper.node, DepositKey(secret_of(keeper, "later").public)) == Code.OK
+    members.state.apply({state_keys.table_use(id16("Berg")): encode(TableUse(((4, 1), (8, 1))))})
+    assert [count.number for count in counted(members)] == [4, 8]
+
+
+def test_a_deposit_key_outlives_its_consensus_key_in_every_version():
+    count = ShareCount(ONE_TIME_EPOCH, 4, 1, (validator("See"),), (node("See"),), (), (), ())
+    assert count.staying([newcomer("See", 2, node=1).seat], 3) == 1
+
+
+def test_a_count_is_corrected_only_for_a_presumed_node_and_the_same_secret():
+    count = ShareCount(1, 0, 3, (validator("Berg"),), (node("Berg"),), (), (node("Tal"),), ())
+    of_others = [ShareCount(*secret, 3, count.receivers, (), (node("Tal"),), (), ()) for secret in ((2, 0), (1, 1))]
+    assert count.corrected(node("Tal"), of_others) == count
+    assert count.corrected(node("Berg"), [count]) == count

@@ -3,11 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.health import state_keys
 from p2pledger.health.identity.membership import OrganisationResume, OrganisationSuspend
 from p2pledger.health.medicines import trade_keys
 from p2pledger.health.medicines.contracts import PackShip
 from p2pledger.health.medicines.trade_keys import KEYS_PER_PERIOD, PERIOD_MS, TradeKeyStop, may_dispense, may_trade
 from p2pledger.primitives.errors import Code
+from p2pledger.threshold.participant import seeded
 from tests.attack import Without
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import AGENCY, CORNER, MAKER, MARKET, PHARMACIES, TRADER, Trade, account, short
@@ -74,3 +76,27 @@ def test_keys_without_end(trade: Trade, without: Without) -> None:
     with without(trade_keys.open_key, "raise Refused(Code.E_DUP)"):
         assert trade.open_key("Trader", OTHER, trade.terms(EVERYBODY)) == Code.OK
     assert trade.open_key("Trader", key("third"), trade.terms(EVERYBODY)) == Code.E_DUP
+
+
+def test_a_ring_signature_opens_only_the_key_and_the_terms_that_were_signed(trade):
+    terms = trade.terms(PHARMACIES)
+    accounts = tuple(account(key(name)) for name in sorted(PHARMACIES, key=id16))
+    signed = trade_keys.sign_terms(CORNER, accounts, terms, trade.chain, account(NEW), seeded(b"ring"))
+    assert trade.submit(OTHER, signed) == Code.E_POP
+    assert trade.submit(NEW, replace(signed, terms=replace(terms, may_dispense=True))) == Code.E_POP
+    strangers = trade.terms(f"stranger {number}" for number in range(16))
+    assert trade.submit(NEW, replace(signed, terms=strangers)) == Code.E_ROLE
+    assert trade.submit(NEW, signed) == Code.OK
+    assert trade.state.get(state_keys.trade_tag(signed.proof.tag)) == b""
+
+
+def test_a_key_that_is_in_use_is_not_opened(trade):
+    """A member's own key would gain the ring's right to dispense."""
+    assert trade.open_key("Corner", TRADER, trade.terms(PHARMACIES, may_dispense=True)) == Code.E_DUP
+
+
+def test_neither_a_stopped_key_nor_a_stranger_dispenses(trade):
+    assert trade.open_key("Corner", NEW, trade.terms(PHARMACIES, may_dispense=True)) == Code.OK
+    assert trade.submit(MAKER, TradeKeyStop(account(OTHER)), cosigners=[CORNER, MARKET]) == Code.E_NOT_FOUND
+    assert trade.submit(MAKER, TradeKeyStop(account(NEW)), cosigners=[CORNER, MARKET]) == Code.OK
+    assert [may_dispense(account(one), trade.state) for one in (NEW, OTHER)] == [False, False]
