@@ -17,6 +17,7 @@ from p2pledger.health.deployed import readers
 from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
 from p2pledger.health.enrolment import desk_recovery
 from p2pledger.health.identity import directory
+from p2pledger.health.medicines import contracts as medicines
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import has_hooks, steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
@@ -59,6 +60,9 @@ def rules_with(periods: Periods) -> FourthApplication:
 def _contracts(periods: Periods) -> Contracts:
     return {
         **three.CONTRACTS,
+        medicines.PackShipVoid: medicines.void_ship_if_trader,
+        medicines.UnitsEnd: medicines.end_if_trader,
+        medicines.UnitsHold: medicines.hold_if_trader,
         **_governance_contracts(periods),
         directory.IdentityRegister: directory.register_identity_unless_organisation,
         **holder_rules.CONTRACTS,

@@ -21,8 +21,10 @@ from p2pledger.health.medicines.contracts import (
     UnitSuspected,
 )
 from p2pledger.health.medicines.stock import UnitStatus
+from p2pledger.health.medicines.trade_keys import TradeKeyStop
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives.errors import Code
+from p2pledger.rules import KNOWN
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import AGENCY, CORNER, MAKER, MARKET, TRADER, Trade, account, short, units
 
@@ -101,6 +103,26 @@ def test_neither_a_suspended_member_nor_an_anonymous_key_stops_the_goods_of_othe
         suspend(trade, name)
     assert trade.submit(key(name), LotRecall(LOT, True)) == Code.E_ROLE
     assert trade.submit(key(name), UnitsHold(units(0), True)) == Code.E_ROLE
+
+
+@pytest.mark.parametrize(("rules", "code"), [(3, Code.OK), (4, Code.E_ROLE)])
+@pytest.mark.parametrize("name", ["Corner", "anonymous"])
+def test_from_version_4_on_a_suspended_or_stopped_holder_cannot_change_its_goods(trade, name, rules, code):
+    """Admission refuses it in every version, but its own node can skip that."""
+    holder, trade.application = key(name), KNOWN[rules]
+    if name == "anonymous":
+        assert trade.open_key("Corner", holder, trade.terms(("Corner", "Market"))) == Code.OK
+    trade.hand_over("foreign", MAKER, holder)
+    trade.does(holder, UnitsHold(units(20), True))
+    shipment = PackShip(FOREIGN, account(MAKER), True)
+    trade.does(holder, shipment, PackShipVoid(FOREIGN), shipment)
+    trade.does(CORNER, UnitsEnd(units(0), "destroyed"))
+    if name == "anonymous":
+        assert trade.submit(MAKER, TradeKeyStop(account(holder)), cosigners=[TRADER, AGENCY]) == Code.OK
+    else:
+        suspend(trade, name)
+    operations = [UnitsHold(units(20), False), PackShipVoid(FOREIGN), UnitsEnd(units(20), "destroyed")]
+    assert [trade.submit(holder, operation) for operation in operations] == [code] * 3
 
 
 def test_a_pack_with_too_many_lots_does_not_move(trade, monkeypatch):
