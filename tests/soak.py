@@ -46,6 +46,8 @@ DISK_BYTES_PER_TRANSACTION = 10_000
 ROUND = 3_000
 """The transactions that are in flight together."""
 SAMPLE_S = 5.0
+STOP_S_MAX = 300.0
+"""Four nodes empty their full write buffers onto one disk."""
 MIB = 1024 * 1024
 JUNK = (b"", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\x00\x01", b"\xff" * 5_000)
 
@@ -85,7 +87,7 @@ class Soak:
             await self._load()
             nursery.cancel_scope.cancel()
         self._sample()
-        await self.cluster.stop()
+        await self.cluster.stop(timeout_s=STOP_S_MAX)
 
     def _rounds(self) -> Iterator[list[PlannedTransaction]]:
         """Yield rounds of transactions, each of which depends only on earlier rounds."""

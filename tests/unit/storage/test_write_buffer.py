@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from p2pledger.engine.ports import StateFlush
-from p2pledger.primitives.errors import UnusableStore
+from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import Height
 from p2pledger.state.view import Writes
 from p2pledger.storage import write_buffer
@@ -97,6 +97,19 @@ def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monk
         assert dict(now.scan(b"")) == new
     store.close()
     assert table(tmp_path, STATE) == new
+
+
+def test_a_closed_snapshot_answers_nothing_and_keeps_no_version_alive(tmp_path: Path) -> None:
+    store = LmdbStateStore(tmp_path, CHAIN)
+    flush(store, 0, {b"key": b"old"})
+    flush(store, 1, {number.to_bytes(2, "big"): b"" for number in range(2 * TURN)} | {b"zzz": b"buffered"})
+    with store.snapshot() as old:
+        assert old.waiting.get(b"s:zzz") == b"buffered"
+    flush(store, 2, {b"key": b"new"})
+    assert old.waiting.next is None
+    with pytest.raises(StoreError):
+        old.get(b"zzz")
+    store.close()
 
 
 def test_a_version_keeps_what_later_ones_change() -> None:
