@@ -10,7 +10,7 @@ from p2pledger.contracts.printer import to_source
 from p2pledger.contracts.tree import decode_tree, encode_tree
 from p2pledger.health.consent.purposes import Purpose, covers
 from p2pledger.health.deployed import calls, keys
-from p2pledger.health.policies.expansion import as_written, expanded
+from p2pledger.health.policies.expansion import as_written, expanded, implied_purposes
 from p2pledger.health.policies.named_purposes import as_named
 from p2pledger.primitives.errors import Code
 from tests.unit.health.enrolled import ANN_KEY
@@ -108,3 +108,25 @@ def test_an_earlier_policy_counts_an_access_once_if_either_purpose_counts(test, 
     assert upgraded(world).code(purpose=purpose) == Code.OK
     ((key, row),) = world.state.scan(keys.rows("charts"))
     assert calls.size_of("charts", world.state) == len(key) + len(row)
+
+
+def test_the_implied_purposes_are_listed_in_order():
+    below = sorted(one for one in get_args(Purpose) if one != "HRESCH" and covers("HRESCH", one))
+    assert implied_purposes(decode_tree(translate(NO_RESEARCH))) == {"HRESCH": below}
+
+
+def test_a_variable_that_is_called_like_a_purpose_names_none():
+    source = "@holds\ndef rule(access: Access) -> None:\n    HRESCH = access.records\n"
+    assert implied_purposes(decode_tree(translate(source))) == {}
+
+
+def test_an_expanded_hook_still_begins_with_its_docstring():
+    hook = next(one for one in expanded(decode_tree(translate(BY_TABLE))).children if one.kind == "admits")
+    assert [one.kind for one in hook.children[-1].children[:2]] == ["doc", "if"]
+
+
+def test_the_upgrade_marks_earlier_policies_but_no_contracts():
+    world = Governed()
+    world.policy("rule", NO_RESEARCH)
+    world.deploy("contract", '@action\ndef act(call: Call) -> None:\n    require(True, "no")\n')
+    assert list(upgraded(world).state.scan(keys.LITERAL)) == [(keys.literal("rule"), world.deployment("rule").program)]

@@ -105,3 +105,19 @@ def test_correct_nodes_fill_batches_and_blocks_so_that_no_access_fails():
         data = seal(world.chain, CONSORTIUM.nodes[0], sequence, [one.data for one in part])
         assert pool.add(PooledBatch(batch_id(data), parse_batch(data), part, data, 0))
     assert select(pool, windows(), application=world.application, state=world.state).transactions == FITTING
+
+
+def test_only_emergencies_and_a_patients_own_requests_are_free():
+    world = upgraded(Governed())
+    world.policy("rule", ALWAYS)
+    assert price(world, purpose="BTG") == price(world, reader=ANN_KEY, purpose="PATRQT") == 0
+    assert price(world, reader=ANN_KEY) == price(world, purpose="PATRQT", pid=id16("nobody")) == steps_in(ALWAYS)
+
+
+def test_the_costliest_conditions_count_on_top_of_the_policies():
+    world = upgraded(Governed())
+    world.policy("rule", ALWAYS)
+    world.template("heavy", HEAVY)
+    world.template("light", NEVER)
+    assert {world.grant_if(name, "light") for name in "abcd"} == {world.grant_if("last", "heavy")} == {Code.OK}
+    assert price(world) == steps_in(ALWAYS) + steps_in(HEAVY) + 3 * steps_in(NEVER)

@@ -2,6 +2,7 @@
 
 from p2pledger.health import state_keys
 from p2pledger.primitives.crypto import sha256
+from p2pledger.threshold.dkg import CeremonyId
 
 A, B, ACCOUNT = b"a" * 16, b"b" * 16, b"k" * 32
 
@@ -40,3 +41,17 @@ def test_what_belongs_together_has_a_common_prefix() -> None:
     assert state_keys.consent(A, B).startswith(state_keys.consents(A))
     assert state_keys.proxy(A, B).startswith(state_keys.proxies(A))
     assert state_keys.log_line(A, 1).startswith(state_keys.log_lines(A))
+
+
+def test_numbers_in_keys_take_eight_bytes_big_endian() -> None:
+    number = bytes(6) + b"\x01\x02"
+    assert state_keys.patient_history(A, 258) == b"\x18" + A + number
+    assert state_keys.organisation_proposal(258) == b"\x1c" + number
+    assert state_keys.integrity_alert(A, B, 258, ACCOUNT) == b"\x22" + A + B + number + ACCOUNT
+    assert state_keys.version(B, 258) == b"\x23" + B + number
+    assert state_keys.pruning(258) == b"\x60" + number
+    assert state_keys.ceremony(CeremonyId(258, 3, 0)) == b"\x70" + number + bytes(7) + b"\x03"
+    assert state_keys.joint_key(258) == b"\x74" + number
+    assert state_keys.deposit_table(258) == b"\x78" + number
+    assert state_keys.share_reports(258) == b"\x7c" + number
+    assert state_keys.erasure_due(258, B) == b"\x89" + number + B

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from p2pledger.health import state_keys, trials
+from p2pledger.health.registry import decode_event
 from p2pledger.health.trials import (
     PHASES,
     AnalysisRun,
@@ -14,6 +15,7 @@ from p2pledger.health.trials import (
     Endpoint,
     StudyAdvance,
     StudyAmend,
+    StudyChanged,
     StudyRegister,
     decode_cut,
     decode_run,
@@ -121,3 +123,20 @@ def test_a_rival_amends_nobody_s_study(ledger: Ledger, without: Without) -> None
     with without(trials._own_study, "raise Refused(Code.E_ROLE)"):
         assert ledger.submit(OTHER, amendment()) == Code.OK
     assert ledger.submit(OTHER, amendment(DESIGN)) == Code.E_ROLE
+
+
+def test_each_step_is_announced_with_its_phase_and_number() -> None:
+    ledger = Ledger(two.RULES, founding_of(["Berg", "Tal", "See", "Wald"], rules=2))
+    for operation, *announced in (
+        (StudyRegister(STUDY, DESIGN), "registered", "registered", 1),
+        (amendment(), "registered", "amended", 2),
+        (StudyAdvance(STUDY, "enrolling"), "enrolling", "advanced", 2),
+        (CUT, "enrolling", "cut", 1),
+        (RUN, "enrolling", "analysed", 1),
+    ):
+        (event,) = ledger.run(ledger.signed(SPONSOR, operation)).receipts[0].events
+        assert decode_event(event) == StudyChanged(STUDY, id16("Berg"), *announced)
+
+
+def test_a_design_names_an_outcome_only_once(ledger: Ledger) -> None:
+    assert ledger.submit(SPONSOR, amendment(replace(DESIGN, endpoints=ENDPOINTS[:1] * 2))) == Code.E_FORMAT

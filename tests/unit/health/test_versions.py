@@ -336,3 +336,35 @@ def test_a_record_is_asked_for_by_its_own_compartment_still(chart: Chart) -> Non
     assert opens(chart, NEW, 7, "note") == Code.E_SCOPE
     assert opens(chart, NEW, 7, "notes", compartments=(NOTES,)) == Code.OK
     assert opens(chart, NEW, 0, "allergy", compartments=(NOTES,)) == Code.E_SCOPE
+
+
+def test_every_version_is_known_by_the_first(world: World) -> None:
+    assert take_in(world, revised((2, 0))) == Code.OK
+    places = [(NEW, 0), (OLD, 2), (NEW, 1)]
+    assert [versions.first_of(ref(*one), world.state) for one in places] == [ref(OLD, 2), ref(OLD, 2), ref(NEW, 1)]
+    assert versions.by_first([handle(*one) for one in places], world.state) == (handle(OLD, 2), handle(NEW, 1))
+
+
+@pytest.mark.parametrize("rules", [2, 3, 4])
+def test_a_request_for_a_later_version_is_decided_as_one_for_the_first(rules: int) -> None:
+    world = World(rules=rules)
+    assert world.submit(BERG, batch()) == take_in(world, revised((2, 0))) == Code.OK
+    assert world.grant(compartments=None, records=(handle(OLD, 2),)) == Code.OK
+    assert world.ask(records=(handle(NEW),)) == Code.OK
+
+
+def test_a_change_is_logged_as_allowed_under_the_handle_of_its_first_new_record(world: World) -> None:
+    decided = world.events(BERG, batch(batch_id=NEW), revised((2, 1), (5, 3)))[1]
+    (line,) = world.log()
+    assert (line.access_id, line.decision) == (decided.access_id, decided.decision) == (handle(NEW, 1), Code.OK)
+
+
+@pytest.mark.parametrize(("n", "named", "expected"), [(1, 1, [0]), (7, 2, [0, 1])], ids=["one record", "a batch"])
+def test_an_erasure_reaches_the_later_versions_of_just_its_records(
+    world: World, monkeypatch: pytest.MonkeyPatch, n: int, named: int, expected: list[int]
+) -> None:
+    """It may name as many versions as the limit."""
+    assert take_in(world, revised((0, 0), (1, 1))) == Code.OK
+    monkeypatch.setattr(limits, "VERSIONS_ERASED_MAX", named)
+    erase(world, (OLD, 0), n)
+    assert [index for index in range(7) if versions.is_erased(ref(NEW, index), world.state)] == expected

@@ -4,13 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.health import vitals
+from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import AHEAD_MS_MAX, VitalsAnchor, VitalsAnchored, anchor_hash, gateway_of
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes32, Millis
 from tests.attack import Without
 from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import BERG, DOCTOR, TAL, World
+from tests.unit.health.direct_calls import code_of
+from tests.unit.health.world import BERG, DOCTOR, SEE, TAL, World
 
 MONITOR = key("monitor")
 
@@ -69,3 +72,15 @@ def test_a_second_history_of_a_gateway(world: World, without: Without) -> None:
     with without(vitals.anchor, "raise Refused(Code.E_STATE)"):
         assert world.submit(MONITOR, other) == Code.OK
     assert world.submit(MONITOR, minute(world, 3, first)) == Code.E_STATE
+
+
+def test_a_gateways_clock_may_be_two_minutes_ahead(world: World) -> None:
+    for ahead_ms, code in ((120_001, Code.E_NOT_YET), (120_000, Code.OK)):
+        assert world.submit(MONITOR, replace(minute(world), last_ms=world.now_ms + ahead_ms)) == code
+
+
+def test_strangers_and_suspended_senders_anchor_nothing(world: World) -> None:
+    world.events(BERG, IdentitySuspend(id16("monitor")))
+    world.events(BERG, OrganisationSuspend(id16("Tal")), cosigners=[SEE])
+    codes = [code_of(vitals.anchor, minute(world), sender, world) for sender in (key("stranger"), MONITOR, TAL, BERG)]
+    assert codes == [Code.E_ROLE] * 3 + [Code.OK]
