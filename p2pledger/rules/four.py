@@ -20,6 +20,7 @@ from p2pledger.health.identity import directory
 from p2pledger.health.medicines import contracts as medicines
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import has_hooks, steps_of_requests
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
@@ -60,6 +61,7 @@ def rules_with(periods: Periods) -> FourthApplication:
 def _contracts(periods: Periods) -> Contracts:
     return {
         **three.CONTRACTS,
+        threshold_key_contracts.LtsActivate: threshold_key_contracts.activate_unless_all_cancel,
         medicines.PackShipVoid: medicines.void_ship_if_trader,
         medicines.UnitsEnd: medicines.end_if_trader,
         medicines.UnitsHold: medicines.hold_if_trader,

@@ -35,7 +35,7 @@ from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, Millis
 from p2pledger.threshold.encryption import SEALING_BYTES, is_box_key
-from p2pledger.threshold.group import Point, as_scalar
+from p2pledger.threshold.group import Summation, as_scalar, point_sum
 from p2pledger.threshold.long_term import LongTerm, ThresholdKey
 from p2pledger.threshold.reshare import added, check_origin, new_commitments, selected
 from p2pledger.threshold.shamir import check_commitments, check_share
@@ -289,15 +289,16 @@ def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: ThresholdK
     return replace(ceremony, confirmed=confirmed, phase=Phase.ACTIVE if is_active else Phase.CONFIRM)
 
 
-def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> ThresholdKey:
+def outcome(ceremony: Ceremony, deals: Mapping[int, Deal], summation: Summation = point_sum) -> ThresholdKey:
     """Compute the threshold key from the deals of the contributing dealers.
 
-    Raises ProofError if the deals cancel each other out, which honest deals do not.
+    Raises ProofError if all the deals together cancel each other out, which they do not if one is honest. Two dealers
+    can always make their own two deals cancel out, so a partial sum must not matter.
     """
     dealt = {
         dealer: check_commitments(deals[dealer].commitments, ceremony.threshold) for dealer in ceremony.contributors
     }
-    joint: tuple[Point, ...] = added(list(dealt.values())) if ceremony.source is None else new_commitments(dealt)
+    joint = added(list(dealt.values()), summation) if ceremony.source is None else new_commitments(dealt, summation)
     if ceremony.source is not None and joint[0] != ceremony.source.public:
         raise ProofError("the resharing would change the threshold key")
     return ThresholdKey(ceremony.id.key_epoch, ceremony.id.share_epoch, len(ceremony.receivers), joint)

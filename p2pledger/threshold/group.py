@@ -38,6 +38,8 @@ Scalar = NewType("Scalar", Bytes32)
 """A canonical little-endian integer from 1 to the group order minus one."""
 Random: TypeAlias = Callable[[int], bytes]
 """A function that returns the given number of random bytes: the system's generator, or a seeded one in tests."""
+Summation: TypeAlias = Callable[[Iterable[Point]], Point]
+"""`total` or `point_sum`. They give the same sum, but `total` refuses more inputs."""
 
 _ZERO = bytes(32)
 _ONE = b"\x01" + bytes(31)
@@ -136,6 +138,12 @@ def divide(a: Scalar, b: Scalar) -> Scalar:
     return multiply(a, Scalar(crypto_core_ed25519_scalar_invert(b)))
 
 
+def scalar_sum(scalars: Iterable[Scalar]) -> Scalar:
+    """Return the sum of one or more scalars. Raises ProofError if it is zero. A partial sum may be zero."""
+    terms: Iterable[bytes] = scalars
+    return _not_zero(reduce(crypto_core_ed25519_scalar_add, terms))
+
+
 def _not_zero(scalar: bytes) -> Scalar:
     if scalar == _ZERO:
         raise ProofError("the scalars cancel each other out, and zero is not a valid result")
@@ -168,6 +176,12 @@ def minus(a: Point, b: Point) -> Point:
 def total(points: Iterable[Point]) -> Point:
     """Return the sum of one or more points. Raises ProofError if any partial sum is the identity."""
     return reduce(plus, points)
+
+
+def point_sum(points: Iterable[Point]) -> Point:
+    """Return the sum of one or more points. Raises ProofError if it is the identity. A partial sum may be."""
+    terms: Iterable[bytes] = points
+    return _not_identity(reduce(crypto_core_ed25519_add, terms))
 
 
 def _not_identity(point: bytes) -> Point:

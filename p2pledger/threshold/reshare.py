@@ -13,7 +13,7 @@ et al. 1995; Desmedt and Jajodia 1997). This holds only if old shares are delete
 from collections.abc import Collection, Mapping, Sequence
 
 from p2pledger.primitives.errors import ProofError
-from p2pledger.threshold.group import Point, Scalar, add, multiply, plus, times
+from p2pledger.threshold.group import Point, Scalar, Summation, multiply, point_sum, scalar_sum, times
 from p2pledger.threshold.long_term import LongTerm
 from p2pledger.threshold.shamir import lagrange
 
@@ -29,14 +29,14 @@ def selected(qualified: Collection[int], threshold: int) -> tuple[int, ...]:
     return tuple(sorted(qualified)[:threshold])
 
 
-def new_commitments(dealt: Mapping[int, Sequence[Point]]) -> tuple[Point, ...]:
+def new_commitments(dealt: Mapping[int, Sequence[Point]], summation: Summation = point_sum) -> tuple[Point, ...]:
     """Compute the commitments to the reshared key's polynomial from the commitments of the selected dealers.
 
     Raises ProofError if a resulting commitment is the identity.
     """
     coefficients = lagrange(tuple(dealt))
     parts = [[times(coefficients[dealer], point) for point in points] for dealer, points in dealt.items()]
-    return added(parts)
+    return added(parts, summation)
 
 
 def new_share(dealt: Mapping[int, Scalar]) -> Scalar:
@@ -45,18 +45,11 @@ def new_share(dealt: Mapping[int, Scalar]) -> Scalar:
     return added_scalars([multiply(coefficients[dealer], share) for dealer, share in dealt.items()])
 
 
-def added(vectors: Sequence[Sequence[Point]]) -> tuple[Point, ...]:
+def added(vectors: Sequence[Sequence[Point]], summation: Summation = point_sum) -> tuple[Point, ...]:
     """Add vectors of points element by element. Raises ProofError if a sum is the identity."""
-    first, *rest = vectors
-    sums = list(first)
-    for vector in rest:
-        sums = [plus(a, b) for a, b in zip(sums, vector, strict=True)]
-    return tuple(sums)
+    return tuple(summation(points) for points in zip(*vectors, strict=True))
 
 
 def added_scalars(scalars: Sequence[Scalar]) -> Scalar:
     """Return the sum of one or more scalars."""
-    value, *rest = scalars
-    for scalar in rest:
-        value = add(value, scalar)
-    return value
+    return scalar_sum(scalars)

@@ -26,6 +26,7 @@ from p2pledger.primitives.ids import U64, Bytes32, Height, Millis, ValidatorId
 from p2pledger.state.view import StateView
 from p2pledger.threshold import dkg
 from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Index, Indices, KeyList, Phase
+from p2pledger.threshold.group import Summation, point_sum, total
 from p2pledger.threshold.long_term import ThresholdKey
 
 
@@ -190,12 +191,21 @@ def justify_as(validator: ValidatorId, operation: LtsJustify, call: Call, state:
 
 
 def activate(operation: LtsActivate, call: Call, state: StateView) -> Outcome:
-    """Execute `LtsActivate`; see that class for the refusal codes."""
+    """Execute `LtsActivate` as in protocol versions 1 to 3, which refuse it if the first few deals cancel out."""
+    return _activate(total, operation, call, state)
+
+
+def activate_unless_all_cancel(operation: LtsActivate, call: Call, state: StateView) -> Outcome:
+    """Execute `LtsActivate` as in protocol version 4; see that class for the refusal codes."""
+    return _activate(point_sum, operation, call, state)
+
+
+def _activate(summation: Summation, operation: LtsActivate, call: Call, state: StateView) -> Outcome:
     validator = _validator(call, state)
     before = _running(operation.ceremony, call, state)
     if before.phase != Phase.CONFIRM:
         raise Refused(Code.E_STATE)
-    key = outcome_of(before, state)
+    key = outcome_of(before, state, summation)
     after = dkg.confirm(before, validator, operation.key, key)
     writes: dict[bytes, bytes | None] = {state_keys.outcome(operation.ceremony): encode(key)}
     if after.phase != Phase.ACTIVE:
@@ -286,13 +296,13 @@ def shown_in(ceremony: Ceremony, state: StateView) -> dict[tuple[int, int], byte
     return {pair: share for pair, share in shown.items() if share is not None}
 
 
-def outcome_of(ceremony: Ceremony, state: StateView) -> ThresholdKey:
+def outcome_of(ceremony: Ceremony, state: StateView, summation: Summation = point_sum) -> ThresholdKey:
     """Return the key that a ceremony has produced. Raises Refused(E_DEAL) if the deals give no valid key."""
     data = state.get(state_keys.outcome(ceremony.id))
     if data is not None:
         return decode(ThresholdKey, data, limits.STATE_VALUE_BYTES_MAX)
     try:
-        return dkg.outcome(ceremony, deals_of(ceremony, state))
+        return dkg.outcome(ceremony, deals_of(ceremony, state), summation)
     except ProofError as error:
         raise Refused(Code.E_DEAL) from error
 

@@ -93,6 +93,8 @@ def test_what_cancels_out_is_a_proof_error_and_never_the_librarys_own() -> None:
         lambda: group.plus(base_times(one), base_times(minus_one)),
         lambda: group.subtract(two, two),
         lambda: group.add(one, minus_one),
+        lambda: group.scalar_sum([one, minus_one]),
+        lambda: group.point_sum([base_times(one), base_times(minus_one)]),
         lambda: group.times(one, group.Point(SMALL_ORDER[0])),
     ):
         with pytest.raises(ProofError):
