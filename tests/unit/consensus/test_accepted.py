@@ -139,3 +139,12 @@ def test_what_is_committed_is_no_longer_open(stage: Stage, chain: list[Header]) 
     accepted = accepting(stage.genesis, *chain)
     accepted.forget_up_to(chain[1].height)
     assert accepted.blocks == {chain[2].height: chain[2]}
+
+
+@pytest.mark.parametrize(("base", "view", "is_over"), [(0, 1, True), (0, 2, False), (1, 1, False)])
+def test_a_term_ends_only_in_its_own_view(
+    stage: Stage, chain: list[Header], base: int, view: int, is_over: bool
+) -> None:
+    """P24: terms of two blocks. A view that begins on block 2 has its term still before it."""
+    accepted = accepting(chain[base], view=1)
+    assert accepted.ends_term(2, Height(1), committed_in(stage, view, chain[1])) is is_over

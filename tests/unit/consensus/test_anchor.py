@@ -104,3 +104,23 @@ def test_a_receipt_is_believed_with_its_events_and_its_anchor() -> None:
     other = replace(good, executed=replace(executed, events=(*executed.events, b"")))
     with pytest.raises(ProofError, match="events"):
         check_receipt(other, charters)
+
+
+def test_the_validators_of_an_epoch_prove_nothing_beside_or_beyond_its_last_block(stage: Stage) -> None:
+    """They may have left, and lost control of their keys."""
+    first, rival, beyond = stage.chain_of(3)
+    stage.sees(*stage.commits("abc", first))
+    end = stage.ends_epoch()
+    for headers in ((first,), (first, end)):
+        assert check_anchor(anchor_of(stage, *headers), stage.charters) == first
+    for headers in ((first, rival), (beyond,)):
+        with pytest.raises(ProofError, match="epoch 0 ended with block 2"):
+            check_anchor(anchor_of(stage, *headers), stage.charters)
+
+
+def test_the_error_says_whose_validators_were_expected(stage: Stage) -> None:
+    stage.ends_epoch()
+    strangers = anchor_of(stage, replace(stage.block(), validators_hash=bytes(32)))
+    refused(stage, strangers, "not those of the genesis$")
+    with pytest.raises(ProofError, match=r"not those of epoch 1$"):
+        check_anchor(strangers, stage.charters)

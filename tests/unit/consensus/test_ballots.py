@@ -104,3 +104,9 @@ def test_what_height_and_view_leave_behind_is_forgotten(stage: Stage, ballots: B
     assert (len(ballots.prepares), len(ballots.commits), len(ballots)) == (4, 4, 8)
     assert ballots.has_room_for(stage.prepare("a", chain[3], 11))
     assert not ballots.has_room_for(stage.prepare("a", chain[3], 10))
+
+
+def test_a_quorum_of_prepares_gives_a_prepare_certificate(stage: Stage, ballots: Ballots) -> None:
+    block = stage.chain_of(3)[2]
+    count(ballots, stage, *stage.prepares("abc", block, 10))
+    assert ballots.certificate(View(10), block.height, block.hash) == stage.certificate("prepare", block, 10, "abc")

@@ -6,12 +6,16 @@ from msgspec.structs import replace
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.validators import ValidatorSet
+from p2pledger.consensus import chain_recovery
 from p2pledger.consensus.certificates import build_certificate, check_certificate
-from p2pledger.consensus.chain_recovery import check_history, rival_tip, voters_of
+from p2pledger.consensus.chain_recovery import RivalTip, check_history, history_of, rival_tip, voters_of
 from p2pledger.consensus.messages import Certificate, Commit, statement
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Epoch, Height, View
 from tests.attack import Without
+from tests.scenarios.epochs import FIRST, FOUNDERS, FOUNDING, NEWCOMERS, passage
+from tests.scenarios.epochs import certificate as certificate_of
 from tests.unit.chain.lost import LostChain, validator_key_of
 from tests.unit.execution.ledger import founding_of, key
 
@@ -83,3 +87,52 @@ def test_clients_know_the_last_members_by_the_old_chain_itself(without: Without)
         check_history(CONTINUED, strangers)
     with pytest.raises(ProofError, match="were not those that the new genesis names"):
         check_history(CONTINUED, strangers)
+
+
+@pytest.mark.parametrize(("height", "view"), [(6, 2), (7, 1), (8, 0)])
+def test_only_an_earlier_block_of_no_later_view_agrees_with_the_tip(height: int, view: int) -> None:
+    continued = replace(CONTINUED, proof=replace(CONTINUED.proof, view=View(1)))
+    other = replace(LOST.tip, height=Height(height), time_ms=LOST.tip.time_ms + 1)
+    assert rival_tip(continued, committed(other, view), VOTERS).height == height
+
+
+def test_a_voter_that_closed_with_a_claim_of_the_same_rank_has_concealed_nothing_higher() -> None:
+    other = replace(LOST.tip, time_ms=LOST.tip.time_ms + 1)
+    assert rival_tip(CONTINUED, committed(other, CONTINUED.proof.view), VOTERS) == RivalTip(7, ())
+
+
+# An old chain whose validators have changed
+
+CHANGE = passage(FIRST, NEWCOMERS)
+BEFORE = replace(CONTINUED, chain=FOUNDING.chain, tip=CHANGE.last, voters=FOUNDERS.members, following=CHANGE.charter)
+"""Continues from the last block of epoch 0."""
+
+
+def test_a_block_that_was_only_prepared_shows_nothing() -> None:
+    later = replace(CHANGE.last, height=Height(9))
+    assert rival_tip(BEFORE, certificate_of(later, FOUNDERS, "prepare"), FOUNDERS) is None
+
+
+def test_a_tip_that_ends_its_epoch_names_the_voters_of_the_next_one_too() -> None:
+    assert voters_of(BEFORE, Epoch(1)) == NEWCOMERS
+    with pytest.raises(InvalidInput, match="does not name the validators of epoch 2"):
+        voters_of(BEFORE, Epoch(2))
+
+
+def test_the_history_must_lead_to_the_last_epoch_and_no_further() -> None:
+    after = replace(BEFORE, tip=replace(CHANGE.last, epoch=Epoch(1)), voters=NEWCOMERS.members, following=None)
+    old = EpochConfigs(FOUNDING)
+    with pytest.raises(ProofError, match="cannot verify who the old chain's last members were"):
+        check_history(replace(after, history=history_of([])), old)
+    check_history(replace(after, history=history_of([CHANGE])), old)
+    check_history(BEFORE, old)
+    with pytest.raises(ProofError, match="has reached epoch 1, but the new genesis continues from epoch 0"):
+        check_history(replace(BEFORE, following=None), old)
+
+
+def test_a_history_that_would_fill_half_a_genesis_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = encode((CHANGE,))
+    monkeypatch.setattr(chain_recovery, "GENESIS_BYTES_MAX", 2 * len(whole) + 2)
+    assert history_of([CHANGE]) == whole
+    monkeypatch.setattr(chain_recovery, "GENESIS_BYTES_MAX", 2 * len(whole))
+    assert history_of([CHANGE]) == encode(())

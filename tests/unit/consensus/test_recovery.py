@@ -241,3 +241,19 @@ def test_below_the_tip_nothing_is_accepted_after_a_restart(voter: Stage) -> None
     assert voter.said(Commit) == [voter.commit("d", chain[1], 1)], "so the block below is journalled"
     voter.restarts()
     assert voter.replica.accepted.blocks == {2: chain[1], 3: chain[2]}
+
+
+@pytest.mark.parametrize(("height", "view"), [(4, 3), (5, 2)])
+def test_a_journal_that_is_older_than_that_of_an_unanswered_start_takes_its_place(
+    stage: Stage, height: int, view: int
+) -> None:
+    recovery = Recovery(answers_needed=2, first_start=FirstStart(Epoch(0), Height(5), View(3), ()))
+    recovery.begin(stage.charter, Height(height), View(view), {})
+    assert recovery.first_start == FirstStart(Epoch(0), Height(height), View(view), ())
+
+
+def test_further_answers_do_not_raise_the_height_to_catch_up_to(stage: Stage) -> None:
+    recovery = Recovery(answers_needed=2)
+    for who, decided in zip("bcd", (3, 4, 5), strict=True):
+        recovery.answer(stage.id(who), Height(decided))
+    assert recovery.goal == 4

@@ -139,3 +139,73 @@ def test_a_certificate_of_what_is_committed_changes_nothing(stage: Stage) -> Non
     strange = replace(stage.certificate("commit", second, 3, "abc"), epoch=Epoch(1))
     stage.happens(on.CertificateReceived(strange))
     assert (stage.replica.lock, stage.replica.pending, stage.committed) == (lock, None, 1)
+
+
+def test_a_block_that_was_checked_during_the_inquiry_is_prepared_after_it() -> None:
+    """P20."""
+    stage = Stage("d", is_ready=False)
+    block = stage.block()
+    stage.sees(stage.proposal(block))
+    assert stage.said(Prepare) == []
+    stage.hears_nothing_of_itself()
+    assert stage.said(Prepare) == [stage.prepare("d", block)]
+
+
+def test_a_prepare_certificate_commits_nothing_after_a_restart(stage: Stage) -> None:
+    """P7."""
+    block = stage.block()
+    stage.sees(stage.proposal(block), *stage.prepares("abc", block))
+    stage.restarts()
+    stage.hears_nothing_of_itself()
+    assert (stage.replica.lock.kind, stage.replica.decided) == ("prepare", 0)
+
+
+def test_a_block_is_checked_as_soon_as_its_parent_has_passed(stage: Stage) -> None:
+    """P3."""
+    first, second = stage.chain_of(2)
+    stage.withheld.add(first.hash)
+    stage.sees(stage.proposal(first), stage.proposal(second))
+    stage.happens(on.ProposalChecked(Epoch(0), View(0), first.height, first.hash))
+    assert stage.checked == [first, second]
+
+
+def test_a_height_that_is_decided_gets_no_vote(stage: Stage) -> None:
+    """P20."""
+    block = stage.block()
+    stage.withheld.add(block.hash)
+    stage.sees(stage.proposal(block), *stage.commits("abc", block))
+    stage.happens(on.ProposalChecked(Epoch(0), View(0), block.height, block.hash))
+    assert (stage.committed, stage.sent) == (1, [])
+
+
+def test_block_sync_alone_fetches_what_is_beyond_the_window_and_aims_at_the_highest_certificate(stage: Stage) -> None:
+    """P21."""
+    fifth, sixth = (stage.certificate("commit", block) for block in stage.chain_of(6)[4:])
+    for certificate in (fifth, sixth, sixth, fifth):
+        stage.happens(on.CertificateReceived(certificate))
+    assert stage.asked(do.SyncBlocks) == [do.SyncBlocks(fifth), do.SyncBlocks(sixth)]
+    assert stage.asked(do.FetchHeader) == []
+
+
+def test_leaving_a_view_drops_its_blocks_and_lets_requests_be_repeated(stage: Stage) -> None:
+    """P9."""
+    first, second = stage.chain_of(2)
+    stage.withheld.add(second.hash)
+    stage.sees(stage.proposal(first), *stage.commits("abc", second))
+    stage.happens(on.PrimaryUnfair(View(0)))
+    assert stage.replica.accepted.blocks == {}
+    stage.happens(on.BlockHeld(first))
+    assert stage.asked(do.FetchHeader) == [do.FetchHeader(second.height, second.hash)] * 2
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_a_tip_at_the_end_of_the_window_is_prepared_unless_its_view_was_left(stage: Stage, has_left: bool) -> None:
+    """P13."""
+    chain = stage.chain_of(stage.replica.parameters.window)
+    tip = chain[-1]
+    stage.withheld.add(tip.hash)
+    stage.reaches_view(1, stage.certificate("prepare", tip, who="abc"), tuple(chain))
+    if has_left:
+        stage.happens(on.PrimaryUnfair(View(1)))
+    stage.happens(on.BlockHeld(tip))
+    assert stage.said(Prepare) == ([] if has_left else [stage.prepare("d", tip, 1)])

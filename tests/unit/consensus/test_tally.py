@@ -83,3 +83,17 @@ def test_a_ballot_is_there_once_it_was_counted() -> None:
     tally.add(Signed(vote, Signature(bytes(64))), vote)
     assert tally.has(vote)
     assert not any(tally.has(other) for other in (_vote(0, 1, b"x", 2), _vote(0, 1, b"y", 1), _vote(0, 2, b"x", 1)))
+
+
+def test_a_repeated_vote_is_no_evidence_and_an_author_is_known_by_any_of_its_votes() -> None:
+    tally, vote = VoteTally(), _vote(0, 1, b"x", 1)
+    assert [tally.add(Signed(vote, Signature(bytes(64))), vote) for _ in range(2)] == [None, None]
+    others = (_vote(0, 1, b"y", 1), _vote(0, 1, b"x", 2), _vote(0, 2, b"x", 1))
+    assert [tally.has_author(other) for other in others] == [True, False, False]
+
+
+def test_quorums_are_listed_by_height_in_whichever_order_they_formed() -> None:
+    tally = VoteTally()
+    for vote in (_vote(0, 2, b"x", 1), _vote(0, 1, b"y", 1)):
+        tally.add(Signed(vote, Signature(bytes(64))), vote)
+    assert [height for height, _ in tally.quorums(View(0), 1)] == [1, 2]

@@ -133,3 +133,9 @@ def test_those_for_an_entered_view_are_forgotten(stage: Stage, changes: ViewChan
         add(changes, stage, stage.view_change(who, view))
     changes.forget_up_to(View(2))
     assert len(changes) == 1 and changes.newest_of(stage.id("c")) is not None
+
+
+def test_only_those_who_ask_for_a_later_view_are_above_it(stage: Stage, changes: ViewChanges) -> None:
+    for who, view in zip("abc", (1, 2, 3), strict=True):
+        add(changes, stage, stage.view_change(who, view))
+    assert changes.authors_above(View(2)) == {stage.id("c")}
