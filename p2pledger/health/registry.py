@@ -38,7 +38,7 @@ from p2pledger.health.identity import (
 )
 from p2pledger.health.key_release import deposits, release_receipts
 from p2pledger.health.medicines import contracts as medicines_contracts
-from p2pledger.health.medicines import trade_keys
+from p2pledger.health.medicines import holders, trade_keys
 from p2pledger.health.policies import conditions
 from p2pledger.health.records import batches, erasure, integrity, versions
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
@@ -116,6 +116,7 @@ Operation: TypeAlias = (
     | versions.RecordSupersede
     | trade_keys.TradeKeyOpen
     | trade_keys.TradeKeyStop
+    | holders.TradeKeyTakeOver
     | medicines_contracts.ProductRegister
     | medicines_contracts.UnitsCommission
     | medicines_contracts.UnitsMove
@@ -199,6 +200,7 @@ Event: TypeAlias = (
     | versions.RecordsSuperseded
     | trade_keys.TradeKeyOpened
     | trade_keys.TradeKeyStopped
+    | holders.TradeKeyTakenOver
     | medicines_contracts.ProductRegistered
     | medicines_contracts.UnitsCommissioned
     | medicines_contracts.UnitsChanged

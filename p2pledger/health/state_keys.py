@@ -80,6 +80,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x95   | pack (8) ‖ lot (8)                | how many units of the lot are in it (4, BE)       |
 | 0x96   | lot (8) ‖ pack (8)                | empty: index of outermost packs with this lot     |
 | 0x97   | unit (16)                         | Unit                                              |
+| 0x98   | account key (32)                  | the organisation that took over a trade key       |
 | 0xA0   | gateway (16)                      | VitalsGateway: the head of its chain of anchors   |
 | 0xB0   | study (16)                        | Study: its phase and counters                     |
 | 0xB1   | study (16) ‖ number (4, BE)       | StudyVersion, from 1                              |
@@ -170,6 +171,7 @@ PACK = b"\x94"
 CONTENT = b"\x95"
 LOT_PACK = b"\x96"
 UNIT = b"\x97"
+TRADE_SUCCESSOR = b"\x98"
 VITALS_GATEWAY = b"\xa0"
 STUDY = b"\xb0"
 STUDY_VERSION = b"\xb1"
@@ -529,6 +531,11 @@ def holder(custodian: bytes, organisation: bytes) -> bytes:
 
 def trade_key(account: bytes) -> bytes:
     return TRADE_KEY + account
+
+
+def trade_successor(account: bytes) -> bytes:
+    """Return the state key of the id of the organisation that has taken over a stopped trade key."""
+    return TRADE_SUCCESSOR + account
 
 
 def trade_tag(tag: bytes) -> bytes:

@@ -15,15 +15,18 @@ from msgspec.structs import replace
 from p2pledger.client.encryption import seal_to
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys as keys
-from p2pledger.health.identity.directory import Organisation
+from p2pledger.health.identity.directory import KeyOwner, Organisation
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.contracts import UNITS_MAX, UnitsCommission
+from p2pledger.health.medicines.holders import TradeKeyTakeOver
 from p2pledger.health.medicines.stock import Lot, Pack, ShortHandle, Unit, UnitStatus
 from p2pledger.health.medicines.trade_keys import (
     DISPENSERS,
     KEYS_PER_PERIOD,
     PERIOD_MS,
+    TradeKey,
     TradeKeyOpen,
+    TradeKeyStop,
     TradeKeyTerms,
     sign_terms,
 )
@@ -31,9 +34,9 @@ from p2pledger.health.vocabulary import Handle
 from p2pledger.health_wire.medicine_api import HOLDERS_MAX, GetHolders, HoldersReply, LotHolder
 from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey
-from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId
 from p2pledger.threshold.ring import KEYS_MAX
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -132,6 +135,39 @@ class Trader:
         """Return our key for an account, or None if the account is somebody else's."""
         return next((one for one in self.keys(time_ms) if one.public == account), None)
 
+    async def signer_for(self, ledger: LedgerClient, account: AccountKey | None, time_ms: int) -> SigningKey | None:
+        """Return our key that acts for a pack's holder or receiver, or None if that is somebody else."""
+        if account is None:
+            return None
+        if account == self.wallet.account.public:
+            return self.wallet.account
+        return self.key_of(await acting_key(ledger, account), time_ms)
+
+
+async def acting_key(ledger: LedgerClient, account: AccountKey) -> AccountKey:
+    """Return the key that acts for a pack's holder or receiver, which may have been replaced or taken over.
+
+    Only members may look that up. A client that signs with any other key gets `account` back.
+    """
+    try:
+        member = await ledger.current(keys.trade_successor(account)) or await _organisation_with(ledger, account)
+    except Rejected as refusal:
+        if refusal.code is not Code.E_ROLE:
+            raise
+        return account
+    if member is None:
+        return account
+    data = await ledger.current(keys.organisation(member))
+    if data is None:
+        raise Unavailable("the node named a member that it does not know; try another node")
+    return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
+
+
+async def _organisation_with(ledger: LedgerClient, account: AccountKey) -> bytes | None:
+    data = await ledger.current(keys.key_owner(account))
+    owner = None if data is None else decode(KeyOwner, data, limits.STATE_VALUE_BYTES_MAX)
+    return owner.id if owner is not None and owner.kind == "organisation" else None
+
 
 async def next_key(ledger: LedgerClient, trader: Trader, time_ms: int) -> tuple[int, int, SigningKey]:
     """Return (period, number, key) for our first unopened trade key. Raises InvalidInput if all are open."""
@@ -184,6 +220,19 @@ def new_trade_key(
     accounts = tuple(one.account for one in ring)
     account = AccountKey(key.public)
     return key, sign_terms(trader.wallet.account, accounts, terms, chain, account, secrets.token_bytes)
+
+
+async def take_over_operations(ledger: LedgerClient, address: AccountKey) -> list[Record]:
+    """Return the operations that stop a trade key if necessary, and take over its goods. Raises InvalidInput."""
+    if not await ledger.can(TradeKeyTakeOver):
+        raise InvalidInput("taking over an address needs protocol version 4; the members must upgrade the chain first")
+    data = await ledger.current(keys.trade_key(address))
+    if data is None:
+        raise InvalidInput(f"{address.hex()} is not an address that 'medicine address' has created")
+    if await ledger.current(keys.trade_successor(address)) is not None:
+        raise InvalidInput(f"a member has already taken over {address.hex()}, and can ship its goods to you")
+    is_stopped = decode(TradeKey, data, limits.STATE_VALUE_BYTES_MAX).is_stopped
+    return [TradeKeyTakeOver(address)] if is_stopped else [TradeKeyStop(address), TradeKeyTakeOver(address)]
 
 
 # Telling those who may recall a lot who holds it
@@ -245,7 +294,7 @@ async def check(
     if data is None:
         raise Unavailable("the node returned a package but not its lot; try another node")
     lot, whole = stock.decode_lot(data), await outermost_pack(ledger, unit.pack)
-    verdict, detail = _verdict(names, printed, unit, lot, whole, trader, time_ms)
+    verdict, detail = _fault(names, printed, unit, lot, time_ms) or await _custody(ledger, whole, trader, time_ms)
     return PackageCheck(verdict, detail, lot)
 
 
@@ -255,7 +304,7 @@ async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms
     if found is None or found.fate > UnitStatus.HELD_BACK:
         return False
     whole = await outermost_pack(ledger, found.pack)
-    return any(one is not None and trader.key_of(one, time_ms) is not None for one in (whole.owner, whole.to))
+    return any([await trader.signer_for(ledger, one, time_ms) is not None for one in (whole.owner, whole.to)])
 
 
 async def unit_of(ledger: LedgerClient, unit: Handle) -> Unit | None:
@@ -276,9 +325,8 @@ async def outermost_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
     return found
 
 
-def _verdict(
-    names: PackageNames, printed: Gs1Code, unit: Unit, lot: Lot, whole: Pack, trader: Trader, time_ms: int
-) -> tuple[Code, str]:
+def _fault(names: PackageNames, printed: Gs1Code, unit: Unit, lot: Lot, time_ms: int) -> tuple[Code, str] | None:
+    """Return what is wrong with a package whoever holds it, or None."""
     assert printed.gtin is not None
     if lot.product != names.product(printed.gtin):
         return Code.E_UNKNOWN_UNIT, "the serial number was not commissioned by the product's manufacturer"
@@ -294,7 +342,11 @@ def _verdict(
         return Code.E_RECALLED, "the lot is recalled"
     if lot.expires_ms <= time_ms:
         return Code.E_OUT_OF_DATE, "past its expiry date"
-    if whole.owner is None or trader.key_of(whole.owner, time_ms) is None:
+    return None
+
+
+async def _custody(ledger: LedgerClient, whole: Pack, trader: Trader, time_ms: int) -> tuple[Code, str]:
+    if await trader.signer_for(ledger, whole.owner, time_ms) is None:
         return Code.E_NOT_OWNER, "genuine, but on the ledger somebody else holds it: receive it first, or report it"
     if whole.to is not None:
         return Code.E_STATE, "genuine, but you have shipped it: 'medicine cancel-shipment' takes its pack back"

@@ -51,12 +51,13 @@ from p2pledger.medicines.capture import (
     Unpacking,
     fate_operations,
 )
-from p2pledger.medicines.client import PackageNames, Trader, batches, commission, outermost_pack, unit_of
+from p2pledger.medicines.client import PackageNames, Trader, acting_key, batches, commission, outermost_pack, unit_of
 from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Refused, Unavailable
+from p2pledger.primitives.ids import AccountKey
 
 Ask: TypeAlias = Callable[[SigningKey, Callable[[LedgerClient], Awaitable[Any]]], Any]
 """A function that connects as an account, runs a coroutine with the client, and returns its result."""
@@ -214,6 +215,7 @@ class _Resolver:
         self._executor, self._names, self._ledger, self._skips_done = executor, executor.names, ledger, skips_done
         self._packs: dict[ShortHandle, Pack | None] = {}
         self._units: dict[Handle, Unit] = {}
+        self._acting: dict[AccountKey, AccountKey] = {}
 
     async def confirm(self, claim: Containment) -> None:
         outer = {(await self._existing(name))[0] for name in claim.outer}
@@ -317,12 +319,12 @@ class _Resolver:
                     Code.E_STATE, f"{order.pack} is inside another pack: name the outer pack, or unpack it first"
                 )
             if isinstance(operation, PackReceive):
-                key = self._executor.key_of(pack.to)
+                key = await self._key_for(pack.to)
                 if key is None:
                     raise OrderRefused(Code.E_ACTOR, f"{order.pack} is not in transit to you")
                 operation = replace(operation, units=pack.units) if operation.units == total else operation
             elif isinstance(operation, PackShipVoid):
-                key = self._executor.key_of(pack.owner)
+                key = await self._key_for(pack.owner)
                 if key is None:
                     raise OrderRefused(Code.E_NOT_OWNER, f"somebody else holds {order.pack}; they can return it")
             else:
@@ -413,7 +415,15 @@ class _Resolver:
         return key
 
     async def _own_key(self, pack: ShortHandle) -> SigningKey | None:
-        return self._executor.key_of([*(await self._around(pack)).values()][-1].owner)
+        return await self._key_for([*(await self._around(pack)).values()][-1].owner)
+
+    async def _key_for(self, account: AccountKey | None) -> SigningKey | None:
+        """Return our key that acts for a pack's holder or receiver, or None."""
+        if account is None:
+            return None
+        if account not in self._acting:
+            self._acting[account] = await acting_key(self._ledger, account)
+        return self._executor.key_of(self._acting[account])
 
     async def _around(self, handle: ShortHandle) -> dict[ShortHandle, Pack]:
         """Return an existing pack and the packs around it, the outermost last."""
@@ -487,8 +497,8 @@ async def is_carried_out(ledger: LedgerClient, order: Order, trader: Trader, tim
     The result is False for the kinds of action that can safely be repeated.
     """
 
-    def is_ours(pack: Pack) -> bool:
-        return pack.owner is not None and trader.key_of(pack.owner, time_ms) is not None
+    async def is_ours(pack: Pack) -> bool:
+        return await trader.signer_for(ledger, pack.owner, time_ms) is not None
 
     match order:
         case PackOrder(operation=operation):
@@ -498,12 +508,12 @@ async def is_carried_out(ledger: LedgerClient, order: Order, trader: Trader, tim
             pack = decode_pack(data)
             if isinstance(operation, PackPut):
                 return pack.inside == operation.into
-            return is_ours(pack) and pack.to == (operation.to if isinstance(operation, PackShip) else None)
+            return await is_ours(pack) and pack.to == (operation.to if isinstance(operation, PackShip) else None)
         case UnitsDispense() | UnitsEnd():
             fate = _fate_of(order)
             units = [await unit_of(ledger, handle) for handle in order.units]
             packs = {unit.pack for unit in units if unit is not None and unit.fate == fate}
             are_gone = all(unit is not None and unit.fate == fate for unit in units)
-            return are_gone and all([is_ours(await outermost_pack(ledger, pack)) for pack in packs])
+            return are_gone and all([await is_ours(await outermost_pack(ledger, pack)) for pack in packs])
         case _:
             return False

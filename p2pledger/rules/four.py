@@ -5,21 +5,24 @@ This version is still open: its operations may change until a release closes it.
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction
-from p2pledger.execution.contract import Contracts
-from p2pledger.execution.governance import Governance, Periods, Ready
-from p2pledger.health.access import break_glass, emergency_sequences
+from p2pledger.execution.contract import Call, Contracts, Outcome
+from p2pledger.execution.governance import Governance, Periods, Propose, Ready
+from p2pledger.health import standing
+from p2pledger.health.access import break_glass, emergency_sequences, leases, quotas
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed import readers
 from p2pledger.health.deployed.proposals import ContractPropose, ContractVoting
 from p2pledger.health.enrolment import desk_recovery
-from p2pledger.health.identity import directory
-from p2pledger.health.medicines import contracts as medicines
+from p2pledger.health.identity import directory, unique_ids
+from p2pledger.health.medicines import holders
 from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.steps import has_hooks, steps_of_requests
+from p2pledger.health.registry import Operation
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.primitives.errors import Rejected
@@ -38,6 +41,20 @@ class FourthApplication(three.ThirdApplication):
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
         return {**granting.OPENING_WRITES, **named_purposes.opening_writes(state)}
+
+    def continuing_writes(self, founding: VerifiedGenesis, state: StateView) -> Writes:
+        """Return the writes for chain recovery. Raises InvalidInput also if a new member has an identity's id."""
+        unique_ids.check_new_members(founding, state)
+        return super().continuing_writes(founding, state)
+
+    def may_send(self, author: AccountKey, state: StateView) -> bool:
+        """Return whether this key may send transactions: as before, or as a proxy whose employer is suspended."""
+        return super().may_send(author, state) or standing.is_proxy(author, state)
+
+    def execute(self, operation: Operation, call: Call, state: StateView) -> Outcome:
+        """Execute one operation with its contract, unless its sender is suspended or replaced. Raises Refused."""
+        standing.require_standing(operation, call.author, state)
+        return super().execute(operation, call, state)
 
     def steps_by_state(self, transactions: Iterable[Transaction], state: StateView) -> int:
         """Return the most steps of the policies and conditions that judge the access requests among these."""
@@ -62,16 +79,16 @@ def _contracts(periods: Periods) -> Contracts:
     return {
         **three.CONTRACTS,
         threshold_key_contracts.LtsActivate: threshold_key_contracts.activate_unless_all_cancel,
-        medicines.PackShipVoid: medicines.void_ship_if_trader,
-        medicines.UnitsEnd: medicines.end_if_trader,
-        medicines.UnitsHold: medicines.hold_if_trader,
+        **holders.CONTRACTS,
         **_governance_contracts(periods),
-        directory.IdentityRegister: directory.register_identity_unless_organisation,
+        **unique_ids.CONTRACTS,
+        directory.KeyRotate: quotas.rotate_key_with_count,
+        leases.LeaseClose: leases.close_with_current_key,
         **holder_rules.CONTRACTS,
         **granting.CONTRACTS,
         **proxy_contracts.CONTRACTS,
         **emergency_sequences.CONTRACTS,
-        break_glass.BtgReview: break_glass.review_unless_suspended,
+        break_glass.BtgReview: break_glass.review_unless_signer,
         **readers.CONTRACTS,
         desk_recovery.DeskRecoverySet: desk_recovery.set_allowed_unless_frozen,
     }
@@ -84,7 +101,12 @@ def _governance_contracts(periods: Periods) -> Contracts:
     """
     governance = Governance(holder_rules.ProvingOrganisations(), periods)
     voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready}, language=2)
-    return {**three.governance_contracts(periods), ContractPropose: voting.propose, Ready: voting.ready}
+    return {
+        **three.governance_contracts(periods),
+        Propose: partial(unique_ids.propose_change, governance),
+        ContractPropose: voting.propose,
+        Ready: voting.ready,
+    }
 
 
 CONTRACTS: Contracts = _contracts(two.PERIODS)

@@ -114,7 +114,7 @@ def test_examples_are_complete(page, tmp_path, monkeypatch):
 
 def filled_in(word: str) -> str:
     """Replace each shell variable and each word in capitals, other than a purpose, with an id."""
-    word = word.replace("$", "").replace("CHAIN_ID", "a1" * 32)
+    word = word.replace("$", "").replace("CHAIN_ID", "a1" * 32).replace("ADDRESS", "a1" * 32)
     return re.sub(r"\b(?!TREAT\b|BTG\b)[A-Z]{2,}\b", "a1" * 16, word.replace("INDEX", "1"))
 
 

@@ -11,7 +11,7 @@ from p2pledger.cli.applications.medicine_server import serve
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Hex
+from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
 
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from p2pledger.medicines.epcis.gs1 import Gs1Code
     from p2pledger.medicines.order_execution import OrderExecutor
     from p2pledger.primitives.codec import Record
+    from p2pledger.primitives.crypto import SigningKey
 
 CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
 PACK = click.argument("pack", metavar="SSCC")
@@ -161,6 +162,38 @@ def address(connection: Connection) -> None:
     key, operation = own.ask(trader.wallet.account, prepare)
     connection.ask(key, lambda ledger: ledger.submit(operation))
     connection.session.show({"address": key.public})
+
+
+@medicine.command("take-over")
+@click.argument("address", type=Hex(32))
+@click.option(
+    "--with", "members", metavar="NAME", multiple=True, help="A member that will sign the draft. Can be repeated."
+)
+@click.option(
+    "--valid-for",
+    "valid_ms",
+    type=DurationValue(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
+@with_connection
+def take_over(
+    connection: Connection, address: bytes, members: tuple[str, ...], valid_ms: int, target: Path | None
+) -> None:
+    """Draft the takeover of the goods under an address that was lost, stolen or stopped.
+
+    The address is stopped for good, and you hold its goods under your own name. A majority of the members, including
+    you, must sign the draft with 'tx sign'. This needs protocol version 4.
+    """
+    from p2pledger.cli.governance.tx import make_draft
+    from p2pledger.medicines.client import take_over_operations
+    from p2pledger.primitives.ids import AccountKey
+
+    account = connection.organisation().account
+    operations = _own_node(connection).ask(account, lambda ledger: take_over_operations(ledger, AccountKey(address)))
+    make_draft(connection, account, operations, [connection.member(name) for name in members], target, valid_ms)
 
 
 @medicine.command("ship")
@@ -442,9 +475,12 @@ def _as_holder(
     handle, trader = _names(connection).pack(_pack_name(pack)), _trader(connection)
     own = _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
-    found = own.ask(trader.wallet.account, lambda ledger: outermost_pack(ledger, handle))
-    owner = found.to if is_receiver else found.owner
-    key = None if owner is None else trader.key_of(owner, now_ms)
+
+    async def signer(ledger: "LedgerClient") -> "SigningKey | None":
+        found = await outermost_pack(ledger, handle)
+        return await trader.signer_for(ledger, found.to if is_receiver else found.owner, now_ms)
+
+    key = own.ask(trader.wallet.account, signer)
     if key is None:
         raise Refused(Code.E_ACTOR if is_receiver else Code.E_NOT_OWNER)
     connection.ask(key, lambda ledger: ledger.submit(operation(handle)))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import parameters, state_keys
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.identity import credentials, directory
+from p2pledger.health.identity import credentials, directory, successors
 from p2pledger.health.vocabulary import Verdict
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode, encode
@@ -221,10 +221,11 @@ def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
     )
 
 
-def review_unless_suspended(operation: BtgReview, call: Call, state: StateView) -> Outcome:
-    """Execute `BtgReview` in protocol version 4, which also refuses the auditors of a suspended organisation."""
-    outcome = review(operation, call, state)
-    if not directory.may_act(call.author, state):
+def review_unless_signer(operation: BtgReview, call: Call, state: StateView) -> Outcome:
+    """Execute `BtgReview` in protocol version 4, which also recognises a signer of the access by a newer key."""
+    outcome, used = review(operation, call, state), emergency_access_of(operation.access_id, state)
+    assert used is not None, "the plain contract has found it"
+    if any(successors.current_key(key, state) == call.author for key in used.signers):
         raise Refused(Code.E_ROLE)
     return outcome
 

@@ -19,11 +19,12 @@ from p2pledger.health.access import break_glass, log
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.access.contracts import Access, AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.identity import directory
+from p2pledger.health.identity import directory, successors
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
-from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Millis
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Millis
+from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 LEASE, CLOSE = b"p2gl", b"p2gc"
@@ -41,7 +42,8 @@ class LeaseClose(Record, frozen=True, tag=84):
     """Fix the list of the records that a gateway has shown under a lease, by adding its hash to the patient's log.
 
     Sent by the key that the lease names, as the only operation of its transaction, because a log line is proven by a
-    receipt with exactly one `AccessDecided`. Repeating the same close changes nothing.
+    receipt with exactly one `AccessDecided`. Repeating the same close changes nothing. From protocol version 4 on,
+    the key that has replaced the named one sends it instead.
 
     Refused with E_NOT_FOUND (no such lease was allowed) or E_ROLE (the lease names another key, or is closed).
     """
@@ -104,6 +106,12 @@ def is_held_by(lease: Access, account: bytes) -> bool:
     return lease.decision == Code.OK and lease.request.reader_eph_x25519 == account
 
 
+def with_current_key(lease: Access, state: StateView) -> Access:
+    """Return a lease as if it named its gateway's current key."""
+    key = successors.current_key(AccountKey(lease.request.reader_eph_x25519), state)
+    return replace(lease, request=replace(lease.request, reader_eph_x25519=key))
+
+
 def as_logged(allowed: AccessRequest) -> AccessRequest:
     """Leave the compartments out of a wide lease's log line, which is kept for ever."""
     is_wide = is_lease(allowed) and not allowed.labels and len(allowed.compartments) > LISTED_COMPARTMENTS_MAX
@@ -130,6 +138,14 @@ def close(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
         line.access_id, line.pid, line.decision, line.basis, line.consent_id, line.purpose, line.sequence, hashed
     )
     return Outcome(writes, [encode(event)])
+
+
+def close_with_current_key(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
+    """Execute `LeaseClose` in protocol version 4, where a gateway still closes its leases after a change of its key."""
+    lease, changed = lease_of(operation.access_id, state), Overlay(state)
+    if lease is not None:
+        changed.apply({state_keys.access(operation.access_id): encode(with_current_key(lease, state))})
+    return close(operation, call, changed)
 
 
 def _closing_line(operation: LeaseClose, lease: Access, call: Call, state: StateView) -> log.LogLine:

@@ -5,6 +5,7 @@ is written, until the next window. The quota is per person, so nobody else is af
 break the glass. Organisations have no quota, because they are publicly accountable for what they send.
 """
 
+from p2pledger.execution.contract import Call, Outcome
 from p2pledger.health import parameters, state_keys
 from p2pledger.health.identity import directory
 from p2pledger.primitives.codec import Record, decode_cached, encode
@@ -47,3 +48,11 @@ def counted(author: AccountKey, time_ms: int, state: StateView) -> Writes:
         return {}
     before = refusals_of(author, time_ms, state)
     return {state_keys.refusals(author): encode(Refusals(before.window, before.count + 1))}
+
+
+def rotate_key_with_count(operation: directory.KeyRotate, call: Call, state: StateView) -> Outcome:
+    """Execute `KeyRotate` in protocol version 4, where the new key takes over the old key's count of refusals."""
+    outcome, count = directory.rotate_key(operation, call, state), state.get(state_keys.refusals(call.author))
+    if count is None:
+        return outcome
+    return Outcome({**outcome.writes, state_keys.refusals(operation.key): count}, outcome.events)

@@ -93,9 +93,7 @@ def decode_grants(data: bytes | None) -> tuple[ReaderGrant, ...]:
 
 def set_readers(operation: ContractReadersSet, call: Call, state: StateView) -> Outcome:
     """Execute `ContractReadersSet`; see that class for the refusal codes."""
-    organisation = directory.organisation_by_key(call.author, state)
-    if organisation is None or not organisation.is_active:
-        raise Refused(Code.E_ROLE)
+    organisation = directory.require_organisation(call, state)
     key, grant = keys.readers(organisation.id), ReaderGrant(operation.readers, operation.contract)
     grants = list(decode_grants(state.get(key)))
     if operation.may_read:

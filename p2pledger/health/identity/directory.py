@@ -42,7 +42,7 @@ class IdentityRegister(Record, frozen=True, tag=2):
     Sent by the identity's own key and cosigned by its organisation.
 
     Refused with E_ROLE (not sent by `key`, or not cosigned by the organisation) or E_DUP (the did or key is taken).
-    From protocol version 4 on, an organisation's id counts as taken too.
+    From protocol version 4 on, the id of an organisation, or of one that is proposed, counts as taken too.
     """
 
     did: Bytes16
@@ -389,14 +389,6 @@ def register_identity(operation: IdentityRegister, call: Call, state: StateView)
         },
         events=[encode(IdentityRegistered(operation.did, operation.kind, operation.organisation))],
     )
-
-
-def register_identity_unless_organisation(operation: IdentityRegister, call: Call, state: StateView) -> Outcome:
-    """Execute `IdentityRegister` in protocol version 4. Identities and organisations share dids and key histories."""
-    outcome = register_identity(operation, call, state)
-    if organisation_of(operation.did, state) is not None:
-        raise Refused(Code.E_DUP)
-    return outcome
 
 
 def rotate_key(operation: KeyRotate, call: Call, state: StateView) -> Outcome:

@@ -468,27 +468,6 @@ def recall(operation: LotRecall, call: Call, state: StateView) -> Outcome:
     )
 
 
-# Protocol version 4. Before, only admission refused a stopped or suspended holder, and its own node can skip that.
-
-
-def void_ship_if_trader(operation: PackShipVoid, call: Call, state: StateView) -> Outcome:
-    """Execute `PackShipVoid` like `void_ship`, but refuse a sender that may not trade with E_ROLE."""
-    _demand_trader(call, state)
-    return void_ship(operation, call, state)
-
-
-def end_if_trader(operation: UnitsEnd, call: Call, state: StateView) -> Outcome:
-    """Execute `UnitsEnd` like `end`, but refuse a sender that may not trade with E_ROLE."""
-    _demand_trader(call, state)
-    return end(operation, call, state)
-
-
-def hold_if_trader(operation: UnitsHold, call: Call, state: StateView) -> Outcome:
-    """Execute `UnitsHold` like `hold`, but refuse a sender that may not trade with E_ROLE."""
-    _demand_trader(call, state)
-    return hold(operation, call, state)
-
-
 # Shared checks
 
 

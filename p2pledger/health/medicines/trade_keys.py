@@ -67,8 +67,8 @@ class TradeKeyOpened(Record, frozen=True, tag=70):
 
 
 class TradeKeyStopped(Record, frozen=True, tag=71):
-    """The event that the members have stopped a key. The goods that it holds stay with it, and can still be
-    recalled.
+    """The event that the members have stopped a key. Its goods can still be recalled, and stay with it until a member
+    takes them over (`holders.TradeKeyTakeOver`).
     """
 
     key: AccountKey

@@ -16,7 +16,7 @@ from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent import proxy_limits
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.enrolment.status import status_of
-from p2pledger.health.identity import credentials, directory
+from p2pledger.health.identity import credentials, directory, successors
 from p2pledger.health_wire.lease_api import GetLeases, LeaseQuery, LeasesChanged, LeasesReply, LeaseStatus, WatchLeases
 from p2pledger.node.client_port.feed import History
 from p2pledger.primitives.errors import Code, Rejected
@@ -168,6 +168,8 @@ class LeaseWatch:
     def _status(self, account: AccountKey, access_id: bytes) -> LeaseStatus:
         state = self.history.state
         lease = leases.lease_of(access_id, state)
+        if lease is not None and successors.are_recognised(state):
+            lease = leases.with_current_key(lease, state)
         if lease is None or not leases.is_held_by(lease, account):
             return LeaseStatus("unknown" if lease is None else "done")
         basis = None if lease.consent_id is None else consent_contracts.load(lease.request.pid, lease.consent_id, state)

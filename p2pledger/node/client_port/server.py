@@ -10,7 +10,9 @@ from p2pledger.health.access.log import decode_line
 from p2pledger.health.consent import proxy_consents, proxy_limits
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.deployed import readers
+from p2pledger.health.identity import successors
 from p2pledger.health.medicines import stock
+from p2pledger.health.medicines.holders import CurrentHolders
 from p2pledger.health.records import integrity
 from p2pledger.health_wire import (
     api,
@@ -257,7 +259,9 @@ class Server(LedgerServer):
                 Code.E_ROLE,
                 f"key {session.account.hex()} does not belong to a member; only members may list who holds a lot",
             )
-        found = stock.holders(request.lot, self.engine.executor.state, request.after or b"")
+        state = self.engine.executor.state
+        view = CurrentHolders(state) if successors.are_recognised(state) else state
+        found = stock.holders(request.lot, view, request.after or b"")
         rows = (
             medicine_api.LotHolder(handle, pack.owner, pack.to, units, pack.contacts)
             for handle, pack, units in islice(found, medicine_api.HOLDERS_MAX)

@@ -4,6 +4,7 @@ import random
 
 from p2pledger.health import trials
 from p2pledger.health.medicines import contracts as medicines
+from p2pledger.health.medicines.holders import TradeKeyTakeOver
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyStop, TradeKeyTerms, sign_terms
 from p2pledger.health.vitals import VitalsAnchor
 from tests.releases.chain import FOREVER_MS, Chain
@@ -40,7 +41,8 @@ def trade_anonymously(chain: Chain) -> None:
     terms = TradeKeyTerms(tuple(one.id for one in ring), False, chain.now_ms // PERIOD_MS, 0)
     accounts = tuple(one.account.public for one in ring)
     chain.run(till, sign_terms(chain.city.account, accounts, terms, chain.id, till.public, random.Random(1).randbytes))
-    chain.run(chain.city.account, TradeKeyStop(till.public), cosigners=[one.account for one in chain.members[1:]])
+    for operation in (TradeKeyStop(till.public), TradeKeyTakeOver(till.public)):
+        chain.run(chain.city.account, operation, cosigners=[one.account for one in chain.members[1:]])
 
 
 def anchor_vital_signs(chain: Chain) -> None:

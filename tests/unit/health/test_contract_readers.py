@@ -94,7 +94,7 @@ def test_a_patient_reads_nothing_even_if_the_state_has_a_grant_for_her(chain):
 
 def test_a_suspended_organisation_cannot_grant_and_its_readers_are_stopped(chain):
     assert chain.submit(BERG, OrganisationSuspend(id16("Tal")), cosigners=[SEE, WALD]) == Code.OK
-    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, None, True)) == Code.E_ROLE
+    assert chain.submit(TAL, ContractReadersSet(THE_DOCTOR, None, True)) == Code.E_SUSPENDED
     assert who_reads(chain) == set()
 
 

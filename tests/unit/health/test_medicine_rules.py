@@ -105,7 +105,7 @@ def test_neither_a_suspended_member_nor_an_anonymous_key_stops_the_goods_of_othe
     assert trade.submit(key(name), UnitsHold(units(0), True)) == Code.E_ROLE
 
 
-@pytest.mark.parametrize(("rules", "code"), [(3, Code.OK), (4, Code.E_ROLE)])
+@pytest.mark.parametrize(("rules", "code"), [(3, Code.OK), (4, Code.E_SUSPENDED)])
 @pytest.mark.parametrize("name", ["Corner", "anonymous"])
 def test_from_version_4_on_a_suspended_or_stopped_holder_cannot_change_its_goods(trade, name, rules, code):
     """Admission refuses it in every version, but its own node can skip that."""

@@ -1,0 +1,119 @@
+"""The medicine commands find a member's goods after its account key has changed, or it has taken over an address."""
+
+import inspect
+import json
+from dataclasses import dataclass, fields
+from types import SimpleNamespace
+
+import pytest
+
+from p2pledger.cli.applications import medicine
+from p2pledger.health import state_keys
+from p2pledger.health.medicines.stock import UnitStatus
+from p2pledger.medicines.client import acting_key, take_over_operations
+from p2pledger.medicines.history import named_as
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
+from p2pledger.rules import four
+from p2pledger.wallet.keyring import OrganisationWallet
+from tests.unit.cli import test_medicine_documents
+from tests.unit.cli.test_medicine_documents import FIRST, GIVEN, SECOND, TAKEN, House, fate
+from tests.unit.cli.town import NAMES, run, town_in
+from tests.unit.execution.ledger import id16, key
+from tests.unit.health.medicines import CORNER, MAKER, PHARMACIES, Trade, account
+from tests.unit.health.test_key_changes import MAJORITY, TILL, rotate
+from tests.unit.health.test_restrictions import upgraded
+from tests.unit.medicines.samples import CASE, MADE, PACKED, SENT, document
+
+houses = test_medicine_documents.houses
+SSCC = named_as(CASE)
+
+
+@dataclass(frozen=True, slots=True)
+class RotatedHouse(House):
+    def organisation(self):
+        return OrganisationWallet.of_seeds(id16(self.name), key(f"{self.name} 2").seed, key(f"box of {self.name}").seed)
+
+
+def rotated(house):
+    rotate(upgraded(house.trade), key(house.name), key(f"{house.name} 2"))
+    return RotatedHouse(**{one.name: getattr(house, one.name) for one in fields(house) if one.init})
+
+
+def call(command, house, *arguments):
+    inspect.unwrap(command.callback)(house, *arguments)
+
+
+def ledger_of(trade, has_operation=True):
+    async def current(wanted):
+        return trade.state.get(wanted)
+
+    async def can(_):
+        return has_operation
+
+    return SimpleNamespace(current=current, can=can)
+
+
+@pytest.mark.slow
+def test_goods_go_their_way_although_both_sides_rotate_their_keys(houses):
+    houses["Maker"].captures(document(MADE, PACKED))
+    maker = rotated(houses["Maker"])
+    call(medicine.check, maker, (FIRST,))
+    call(medicine.ship, maker, SSCC, CORNER.public, False)
+    corner = rotated(houses["Corner"])
+    with pytest.raises(InvalidInput, match="in transit to you"):
+        call(medicine.suspect, corner, FIRST)
+    corner.captures(document(TAKEN, GIVEN))
+    assert fate(corner, "S-1") is UnitStatus.DISPENSED
+    with pytest.raises(Refused, match="E_NOT_OWNER"):
+        call(medicine.check, maker, (SECOND,))
+
+
+@pytest.mark.slow
+def test_a_pharmacy_receives_and_dispenses_what_was_shipped_to_a_lost_address(houses):
+    corner = houses["Corner"]
+    trade = upgraded(corner.trade)
+    assert trade.open_key("Corner", TILL, trade.terms(PHARMACIES)) == Code.OK
+    houses["Maker"].captures(document(MADE, PACKED, SENT), to=TILL.public)
+    with pytest.raises(Refused, match="E_ACTOR"):
+        call(medicine.receive, corner, SSCC, 2, ())
+    operations = corner.ask(CORNER, lambda _: take_over_operations(ledger_of(trade), account(TILL)))
+    assert trade.submit(CORNER, *operations, cosigners=MAJORITY) == Code.OK
+    call(medicine.receive, corner, SSCC, 2, ())
+    call(medicine.dispense, corner, (FIRST,))
+    assert fate(corner, "S-1") is UnitStatus.DISPENSED
+
+
+async def test_a_takeover_is_drafted_only_as_far_as_it_is_needed_and_possible():
+    trade = upgraded(Trade())
+    assert trade.open_key("Corner", TILL, trade.terms(PHARMACIES)) == Code.OK
+    with pytest.raises(InvalidInput, match="protocol version 4"):
+        await take_over_operations(ledger_of(trade, has_operation=False), account(TILL))
+    with pytest.raises(InvalidInput, match="is not an address"):
+        await take_over_operations(ledger_of(trade), account(MAKER))
+    stop, taking = await take_over_operations(ledger_of(trade), account(TILL))
+    assert trade.submit(CORNER, stop, cosigners=MAJORITY) == Code.OK
+    assert await take_over_operations(ledger_of(trade), account(TILL)) == [taking]
+    assert trade.submit(CORNER, taking, cosigners=MAJORITY) == Code.OK
+    with pytest.raises(InvalidInput, match="already taken over"):
+        await take_over_operations(ledger_of(trade), account(TILL))
+
+
+async def test_a_client_that_is_not_a_member_takes_a_holders_key_as_it_is():
+    async def current(_):
+        raise Rejected(Code.E_ROLE, "only members may read this")
+
+    assert await acting_key(SimpleNamespace(current=current), account(MAKER)) == account(MAKER)
+
+
+@pytest.mark.slow
+def test_the_members_sign_the_takeover_of_an_address(tmp_path, monkeypatch):
+    with town_in(tmp_path, monkeypatch, four.RULES) as town:
+        own, draft = town.as_organisation(), town.file("take-over.draft")
+        address = json.loads(run("medicine", "address", *own, "--output", "json").stdout)["address"]
+        run("medicine", "take-over", address, "--with", NAMES[1], "--with", NAMES[2], "--to", draft, *own)
+        for name in NAMES[1:3]:
+            unsigned, draft = draft, town.file(f"signed by {name}")
+            run("tx", "sign", unsigned, "--to", draft, *town.as_organisation(name))
+        run("tx", "submit", draft, *own)
+        successor = town.chain.state.get(state_keys.trade_successor(bytes.fromhex(address)))
+        assert successor == town.homes[0].card.organisation
