@@ -35,6 +35,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x3A   | pid (16) ‖ did (16)               | whether a proxy's powers cover sensitive records  |
 | 0x3B   | –                                 | ProxyRules: the consortium's rules for proxies    |
 | 0x3C   | pid (16) ‖ consent (16)           | the did of the proxy who signed the consent       |
+| 0x3D   | pid (16) ‖ did (16)               | consents that the proxy may have signed earlier   |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
@@ -124,6 +125,7 @@ CONSENT_RULE = b"\x39"
 PROXY_LIMIT = b"\x3a"
 PROXY_RULES = b"\x3b"
 CONSENT_SIGNER = b"\x3c"
+SIGNED_BEFORE = b"\x3d"
 CONDITIONS = b"\xc6"
 POLICY_RESULT = b"\xc7"
 ACCESS = b"\x40"
@@ -330,6 +332,11 @@ def proxy_limit(pid: bytes, did: bytes) -> bytes:
 def consent_signer(pid: bytes, identifier: bytes) -> bytes:
     """Return the state key of the did of the proxy who signed a consent."""
     return CONSENT_SIGNER + pid + identifier
+
+
+def signed_before(pid: bytes, did: bytes) -> bytes:
+    """Return the state key of the ids of the consents that a proxy may have signed under earlier appointments."""
+    return SIGNED_BEFORE + pid + did
 
 
 def proxy_for(did: bytes, pid: bytes) -> bytes:

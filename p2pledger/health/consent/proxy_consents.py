@@ -22,8 +22,8 @@ from p2pledger.health.consent.restrictions import only_denies
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import encode
-from p2pledger.primitives.ids import AccountKey
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
@@ -96,6 +96,23 @@ def is_confidential(consent: Consent, time_ms: int, state: StateView) -> bool:
     return is_paper or not signers or not all(is_limited(one, time_ms, state) for one in signers)
 
 
+def appointment_writes(pid: bytes, did: bytes, time_ms: int, state: StateView) -> Writes:
+    """Return the writes that keep which consents a person may have signed, before a new appointment replaces theirs.
+
+    A first appointment gets an empty list, which tells it from one that was made before protocol version 4.
+    """
+    earlier, signed = proxies.proxy_of(pid, did, state), list[bytes]()
+    if earlier is not None:
+        unattributed = (one for one in consent_contracts.load_all(pid, state) if _lacks_signer(one, state))
+        signed = [one.terms.consent_id for one in unattributed if _may_have_signed(earlier, one, time_ms, state)]
+    return {state_keys.signed_before(pid, did): encode(signed)}
+
+
+def _lacks_signer(consent: Consent, state: StateView) -> bool:
+    terms = consent.terms
+    return terms.capacity != "patient" and state.get(state_keys.consent_signer(terms.pid, terms.consent_id)) is None
+
+
 def _signers(consent: Consent, time_ms: int, state: StateView) -> list[Proxy]:
     """Return the proxy who signed a consent. On paper and before protocol version 4, return all who may have."""
     terms = consent.terms
@@ -105,16 +122,23 @@ def _signers(consent: Consent, time_ms: int, state: StateView) -> list[Proxy]:
     candidates = proxies.proxies_of(terms.pid, state)
     if known is not None:
         return [one for one in candidates if one.terms.proxy == known]
-    return [one for one in candidates if _may_have_signed(one, consent, time_ms)]
+    return [one for one in candidates if _may_have_signed(one, consent, time_ms, state)]
 
 
-def _may_have_signed(proxy: Proxy, consent: Consent, time_ms: int) -> bool:
-    if proxy.granted >= consent.granted:  # This appointment may have replaced one with any powers, kind and period.
-        return True
+def _may_have_signed(proxy: Proxy, consent: Consent, time_ms: int, state: StateView) -> bool:
+    terms = consent.terms
+    if proxy.granted >= consent.granted:
+        earlier = state.get(state_keys.signed_before(terms.pid, proxy.terms.proxy))
+        if earlier is None:  # Before version 4, an appointment could replace any other without a trace.
+            return True
+        if terms.consent_id in decode(tuple[Bytes16, ...], earlier, limits.STATE_VALUE_BYTES_MAX):
+            return True
+        if terms.consent_id not in status_of(terms.pid, state).paper:  # Only a form needs no registered signer.
+            return False
     return (
         "consent" in proxy.terms.powers
-        and (proxy.terms.kind == "guardian") == (consent.terms.capacity == "guardian")
-        and time_ms < proxy.terms.valid_to_ms  # No consent outlasts its signer's period.
+        and (proxy.terms.kind == "guardian") == (terms.capacity == "guardian")
+        and time_ms < proxy.terms.valid_to_ms  # Only a form can outlast its signer's period.
     )
 
 

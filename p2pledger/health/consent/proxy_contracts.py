@@ -8,7 +8,7 @@ from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke
 from p2pledger.health.consent.denials import could_widen
 from p2pledger.health.consent.proxies import ProxyGrant
-from p2pledger.health.consent.proxy_consents import is_confidential, leaves_her_room
+from p2pledger.health.consent.proxy_consents import appointment_writes, is_confidential, leaves_her_room
 from p2pledger.health.consent.proxy_limits import ProxyLimit, ProxyLimited, is_herself, is_limited_key
 from p2pledger.health.consent.restrictions import DefaultRestore, PermissionGrant, Restrict
 from p2pledger.health.enrolment import claims, decisions, paper
@@ -36,9 +36,10 @@ def limit(operation: ProxyLimit, call: Call, state: StateView) -> Outcome:
 
 
 def appoint(operation: ProxyGrant, call: Call, state: StateView) -> Outcome:
-    """Execute `ProxyGrant`, and forget what was decided about an earlier appointment of the same person."""
+    """Execute `ProxyGrant`. Forget the limit of the person's earlier appointment, but not what they may have signed."""
     outcome, key = proxies.grant(operation, call, state), state_keys.proxy_limit(operation.pid, operation.proxy)
-    return outcome if state.get(key) is None else Outcome({**outcome.writes, key: None}, outcome.events)
+    writes = {**outcome.writes, **appointment_writes(operation.pid, operation.proxy, call.time_ms, state)}
+    return Outcome(writes if state.get(key) is None else {**writes, key: None}, outcome.events)
 
 
 def grant(operation: ConsentGrant | ConsentGrantIf | PermissionGrant, call: Call, state: StateView) -> Outcome:

@@ -260,6 +260,41 @@ def test_a_proxy_who_was_appointed_anew_in_the_block_of_a_consent_may_have_signe
     assert upgraded(family).limit().code(labels=PSY) == Code.E_LABEL
 
 
+def test_what_a_proxy_may_have_signed_outlasts_any_number_of_appointments():
+    family = Family()
+    assert family.submit(MOTHER, family.for_her("old")) == OK
+    upgraded(family)
+    for _ in range(2):
+        assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == OK
+        assert family.appoint("mother", powers=("read",)) == OK
+    assert family.limit().code(labels=PSY) == Code.E_LABEL
+
+
+@pytest.mark.parametrize("powers", [("read",), ("consent", "read")])
+def test_a_proxy_who_is_first_appointed_later_does_not_narrow_an_earlier_consent(powers):
+    family = Family()
+    assert family.submit(FATHER, family.for_her("old")) == OK
+    upgraded(family)
+    for _ in range(2):
+        assert family.appoint("nurse", "attorney", powers=powers) == OK
+        assert family.limit("nurse").code(labels=PSY) == OK
+        assert family.submit(NURSE, ProxyRevoke(ANN, id16("nurse"))) == OK
+
+
+@pytest.mark.parametrize(
+    ("capacity", "powers", "code"),
+    [
+        ("patient", ("consent", "read"), OK),
+        ("guardian", ("consent", "read"), OK),
+        ("proxy", ("read",), OK),
+        ("proxy", ("consent", "read"), Code.E_LABEL),
+    ],
+)
+def test_a_later_proxy_narrows_only_a_paper_form_that_they_could_have_signed(family, capacity, powers, code):
+    assert family.paper(pid=TWIN, capacity=capacity) == family.appoint("mother", pid=TWIN, powers=powers) == OK
+    assert family.limit(pid=TWIN).code(NURSE, pid=TWIN, organisation=id16("Berg"), labels=PSY) == code
+
+
 def test_the_state_says_which_proxy_signed_a_consent(family):
     assert family.submit(MOTHER, family.for_her("hers")) == family.submit(ANN_KEY, family.terms("own")) == OK
     signers = [family.state.get(state_keys.consent_signer(ANN, id16(name))) for name in ("hers", "own")]

@@ -41,9 +41,12 @@ class Entry:
     is_against_default: bool = False
     is_block: bool = False
     # What the model adds later:
-    granted_ms: int = 0
     signer: bytes | None = None
     """The proxy who signed it, where the chain records that."""
+    possible_signers: frozenset[bytes] = frozenset()
+    """Those who may have signed it under an appointment that has been replaced."""
+    outsiders: frozenset[bytes] = frozenset()
+    """Those whose current appointment is known to be later, and so cannot have let them sign it on the chain."""
     replaces_default: bool = False
     uses: int = 0
     is_revoked: bool = False

@@ -58,7 +58,8 @@ class Proxy:
     from_ms: int
     to_ms: int
     is_by_patient: bool
-    appointed_ms: int
+    untraced_ms: int | None
+    """The block time of an appointment under a protocol version that keeps no trace of the one that it replaces."""
     has_ended: bool = False
     sensitive: str = "default"
 
@@ -137,9 +138,9 @@ class Registry:
             return [proxies[entry.signer]]
         if entry.capacity == "patient":
             return []
-        newer = [one for one in proxies.values() if one.appointed_ms >= entry.granted_ms]
         able = (one for one in proxies.values() if "consent" in one.powers and time_ms < one.to_ms)
-        return newer + [one for one in able if one not in newer and entry.capacity == capacity_of(one)]
+        current = {one.did for one in able if entry.capacity == capacity_of(one)} - entry.outsiders
+        return [one for did, one in proxies.items() if did in current | entry.possible_signers]
 
     def is_confidential(self, entry: Entry, time_ms: int) -> bool:
         """Return whether somebody other than a limited proxy may have signed a consent."""
@@ -185,14 +186,25 @@ class Registry:
         if tag == Tag.ProxyGrant:
             kind, powers, from_ms, to_ms, _ = rest
             is_by_patient = self.people[pid].key == call.sender
-            self.proxies[pid][did] = Proxy(pid, did, kind, powers, from_ms, to_ms, is_by_patient, call.time_ms)
+            untraced_ms = call.time_ms if call.rules < RESTRICTIONS_FROM else None
+            self._note_appointment(pid, did, call)
+            self.proxies[pid][did] = Proxy(pid, did, kind, powers, from_ms, to_ms, is_by_patient, untraced_ms)
         elif tag == Tag.ProxyRevoke:
             self.proxies[pid][did].has_ended = True
         else:
             self.proxies[pid][did].sensitive = rest[0]
 
+    def _note_appointment(self, pid: bytes, did: bytes, call: Call) -> None:
+        for entry in self.charts[pid]:
+            if call.rules < RESTRICTIONS_FROM or any(one.did == did for one in self.signers(entry, call.time_ms)):
+                entry.possible_signers |= {did}
+            elif not entry.is_paper:
+                entry.outsiders |= {did}
+
     def _add(self, entry: Entry, call: Call) -> Entry:
-        entry.granted_ms = call.time_ms
+        # The chain cannot tell which of two transactions in one block came first.
+        in_this_block = (one for one in self.proxies[entry.pid].values() if one.untraced_ms == call.time_ms)
+        entry.possible_signers = frozenset(one.did for one in in_this_block)
         if call.rules < RESTRICTIONS_FROM:
             entry.replaces_default = not entry.base.readers and not (entry.is_paper and entry.only_denies)
         elif entry.capacity != "patient" and not entry.is_paper:
