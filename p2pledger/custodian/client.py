@@ -123,7 +123,7 @@ _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
-R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply)
+R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | SharedIdsReply)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -225,7 +225,7 @@ class CustodianClient:
     address: VaultAddress
     organisation: bytes
     """The organisation that runs the service."""
-    _old_until_s: dict[tuple[VaultAddress, bool], float] = field(default_factory=dict, kw_only=True, compare=False)
+    _old_until_s: dict[tuple[VaultAddress, int], float] = field(default_factory=dict, kw_only=True, compare=False)
     """For a service whose release lacks some requests: when to test that again."""
 
     async def allowed(self, reader: PersonKeys, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
@@ -259,11 +259,9 @@ class CustodianClient:
         return ChartListing(listed, reply.stamp, card, reply.only_adds, reply.is_restricted_here, reply.merged)
 
     async def shared_ids(self, reader: PersonKeys, question: FindSharedIds) -> tuple[str, ...] | None:
-        """Return the ids that another chart uses too, or None if the service cannot tell just now.
-
-        A service that is too old raises Rejected(E_FORMAT).
-        """
-        return (await self.links.ask(self.address, question, SharedIdsReply, reader.signing)).names
+        """Return the ids that another chart uses too, or None if the service cannot tell just now or is too old."""
+        reply = await self._ask_if_supported(question, SharedIdsReply, reader.signing)
+        return None if reply is None else reply.names
 
     async def versions(
         self, reader: PersonKeys, pid: bytes, purpose: Purpose, record: RecordRef, colleague: AccountKey | None = None
@@ -331,13 +329,17 @@ class CustodianClient:
         return found
 
     async def _ask_if_supported(
-        self, question: EnrolmentRequest | ListChanged | StaffRequest, kind: type[R], reader: SigningKey | None = None
+        self,
+        question: EnrolmentRequest | ListChanged | StaffRequest | FindSharedIds,
+        kind: type[R],
+        reader: SigningKey | None = None,
     ) -> R | None:
         """Send a request that older releases do not know. Return None if the service runs one of those."""
         is_newer_than_third = isinstance(
             question, ListChanged | StaffRequest | DescribeConsents | EnrolInEmergency | EnrolWithDetails
         )
-        key = self.address, is_newer_than_third
+        generation = 2 if isinstance(question, FindSharedIds) else int(is_newer_than_third)
+        key = self.address, generation
         if trio.current_time() < self._old_until_s.get(key, float("-inf")):
             return None
         try:

@@ -5,6 +5,7 @@
               names cannot be worked out afterwards.
     objects   Objects, capsules and any leftovers of an interrupted ingest are deleted from every store.
     manifest  It is re-encrypted without the entries. Their leaf hashes stay, to keep the other records provable.
+              The index of ids forgets whose they were.
     backups   A new set is written and verified. Then every set that has the records loses its key and its file.
     report    It lists what was deleted where. The certificate on the chain contains its hash.
 
@@ -332,9 +333,9 @@ def erase_in_vault(order: EraseOrder, vault: Vault, custodian: Custodian, patien
 
 def _seal_without(part: ErasedPart, vault: Vault, custodian: Custodian, patient: Patient) -> None:
     manifest = vault.manifest(part.batch_id)
-    without = manifest.without(indices_of(part, manifest))
+    without = manifest.without(indices := indices_of(part, manifest))
     if without != manifest:
-        vault.store.replace(part.batch_id, seal_manifest(without, custodian, patient))
+        vault.erase_entries(manifest, indices, seal_manifest(without, custodian, patient))
 
 
 def erase_in_replica(signed: SignedOrder, store: ObjectStore) -> Iterator[str]:

@@ -73,7 +73,7 @@ async def repair_vault(
             kept = manifest.without(indices)
             if kept != manifest:
                 sealed = seal_manifest(kept, custodian, patient)
-                await trio.to_thread.run_sync(vault.store.replace, manifest.batch_id, sealed)
+                await trio.to_thread.run_sync(vault.erase_entries, manifest, indices, sealed)
         wanted |= dict.fromkeys((kept.batch_id, *(name for entry in kept.entries for name in names_of(entry))))
     mended = await replicas.repair(wanted)
     mended.lost += lost

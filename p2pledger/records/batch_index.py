@@ -146,6 +146,11 @@ class BatchIndex:
             self.charts_file.delete()
         return self.compare(progress)  # An earlier release may have written just before the deletion.
 
+    @property
+    def tables(self) -> Tables:
+        """The tables that have this index, and the vault's other ones."""
+        return self._tables
+
     def feed(self) -> BatchFeed:
         """Return a new feed of the store's batches. It also receives what this index finds by listing."""
         feed = BatchFeed(self._store, self._arrivals, self.charts_file)

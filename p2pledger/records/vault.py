@@ -15,6 +15,7 @@ from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.batch_index import BatchIndex, IndexSettings
 from p2pledger.records.charts_file import ChartsFile
+from p2pledger.records.id_rows import IdRows
 from p2pledger.records.manifest import (
     Manifest,
     ManifestEntry,
@@ -88,6 +89,15 @@ class Vault:
         with suppress(InvalidInput):  # It is not encrypted to us, so it is in none of our charts.
             self.index.add({batch_id: open_manifest(manifest, batch_id, self._reader).pid})
         self.store.put(batch_id, manifest)
+
+    def erase_entries(self, manifest: Manifest, indices: Collection[int], sealed_rest: bytes) -> None:
+        """Replace a manifest with one that lacks these entries. Raises StoreError.
+
+        The index of ids comes first, because only the old manifest says which of its rows lead to the patient.
+        """
+        with self.index.tables.transaction() as rows:
+            IdRows(rows).disown([one for one in manifest.entries if one.index in indices])
+        self.store.replace(manifest.batch_id, sealed_rest)
 
     def drop_batch(self, batch_id: bytes) -> None:
         """Delete a batch's manifest, which makes the batch absent from the vault."""

@@ -284,7 +284,7 @@ class ListCosigned(Record, frozen=True, tag=222):
 class FindSharedIds(Record, frozen=True, tag=315):
     """Ask which of these `Type/id` any other chart uses or has used. Reply: SharedIdsReply.
 
-    Ids that contain a UUID or a hash are never reported. Release 0.3.0 and earlier refuse it with E_FORMAT.
+    Patients, and ids that contain a UUID or a hash, are never reported. Release 0.3.0 refuses it with E_FORMAT.
     """
 
     question: ListAllowed
@@ -634,7 +634,7 @@ class SharedIdsReply(Record, frozen=True, tag=316):
     """The ids that another chart uses too, without saying whose. A copy of the same directory record does not count."""
 
     names: tuple[str, ...] | None
-    """None if the custodian cannot tell just now, because its index is incomplete or its database is down."""
+    """None if the custodian's index is incomplete or its database is down, and from a failover replica."""
 
 
 class ReaderReply(Record, frozen=True, tag=39):

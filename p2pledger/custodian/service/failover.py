@@ -15,11 +15,17 @@ from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.known_restrictions import RestrictedJudge
-from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.custodian.service.replica_vault import CopiedVault
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.vault_service import Judge, hand_out
-from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed, ListChanged, ListCosigned, ListVersions
+from p2pledger.vault.custodian_wire import (
+    FindSharedIds,
+    ListAllowed,
+    ListChanged,
+    ListCosigned,
+    ListVersions,
+    SharedIdsReply,
+)
 from p2pledger.vault.objects import ObjectStore
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import (
@@ -44,7 +50,6 @@ class FailoverReplica:
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
         self._lists, self._judge = ChartLists(ledger, self.vault, cards), RestrictedJudge(judge, ledger, cards)
-        self._record_ids = RecordIds(tables, self.vault, self._lists)
 
     async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
@@ -79,7 +84,7 @@ class FailoverReplica:
         if isinstance(request, ListAllowed):
             return await self._lists.allowed(caller.key, request)
         if isinstance(request, FindSharedIds):
-            return await self._record_ids.answer(caller.key, request, is_partner=True)
+            return SharedIdsReply(None)  # A replica can lack batches, so it cannot confirm that an id is unique.
         question, colleague = (
             (request.question, request.colleague) if isinstance(request, ListCosigned) else (request, None)
         )

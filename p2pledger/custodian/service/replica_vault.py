@@ -11,7 +11,6 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.manifest import Manifest, open_manifest_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import ObjectStore
@@ -27,7 +26,7 @@ class CopiedVault(Vault):
     """One custodian's replica. All calls block, and may raise StoreError."""
 
     def __init__(self, store: ObjectStore, tables: Tables) -> None:
-        super().__init__(store, _NO_READER, index=IndexSettings())  # So that its feeds follow the store's log.
+        super().__init__(store, _NO_READER)
         self._tables = tables
         self._unlocked: set[bytes] = set()
         """The batches whose keys are known to work."""

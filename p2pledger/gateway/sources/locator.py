@@ -29,6 +29,7 @@ def _latest_visits(new: Hint, old: Hint) -> Hint:
 _LOCATIONS = HintTable("locations", _LIFETIME_S, texts_max=600_000)
 _RECENT_CHARTS = HintTable("recent charts", _LIFETIME_S, texts_max=100_000, combine=_latest_visits)
 _CHARTS_WITH_ID = HintTable("charts with id", _LIFETIME_S, texts_max=300_000, combine=_latest_visits)
+_SHARED_IDS = HintTable("shared ids", 365 * 24 * 3600, texts_max=100_000, is_constant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,19 @@ class Locator:
         except RequestError:
             found = self.hints.own(_CHARTS_WITH_ID, keys)
         return {key[-1]: [visit.partition(" ")[2] for visit in visits] for key, visits in found.items()}
+
+    def note_shared(self, names: Iterable[str]) -> None:
+        """Remember for all readers that several charts use each `Type/id`."""
+        self.hints.note(_SHARED_IDS, {(self.source, name): ("",) for name in names})
+
+    async def shared_among(self, names: Collection[str]) -> set[str]:
+        """Return the names that several charts are known to use. See also `is_complete`."""
+        keys = [(self.source, name) for name in names]
+        try:
+            found = await self.hints.find(_SHARED_IDS, keys)
+        except RequestError:
+            found = self.hints.own(_SHARED_IDS, keys)
+        return {key[-1] for key in found}
 
     @property
     def is_complete(self) -> bool:

@@ -84,8 +84,8 @@ _CLASSES_LIMITED = (
 _NOT_EXPORTED = "Documents that were stored as files are not exported. Search for DocumentReference to get them."
 _EXPORT_BATCH_SIZE = 50
 """How many records an export decrypts at a time."""
-_LINKS_SHARE = 0.25
-"""The part of a custodian's timeout that a search waits to learn about its links, having waited for the list."""
+_IDS_SHARE = 0.25
+"""The part of a custodian's timeout that a request waits to learn about shared ids. It waits for the list too."""
 _NO_PID = bytes(16)
 _SILENT = "does not answer just now"
 _TOO_OLD = "runs a release that cannot take a second signature, so its records are missing. Ask again without one"
@@ -124,17 +124,24 @@ class VaultReader:
     locator: Locator = field(default_factory=Locator)
     """Knows the records that a reader has written or been shown, and her latest charts, at whichever gateway."""
     file_space: FileSpace = field(default_factory=FileSpace)
+    _silent: set[str] | None = None
+    """During a read by id: the custodians that have failed to list a chart. There is no time to wait for them again."""
+
+    def _for_one_read(self) -> "VaultReader":
+        return replace(self, _silent=set()) if self._silent is None else self
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
+        reader = self._for_one_read()
         if path[0] == "Binary":
-            return await _with_retry(lambda: self._file(query, path[1]))
-        page = await _with_retry(lambda: self._versions(query, path[0], path[1], *path[3:]))
+            return await _with_retry(lambda: reader._file(query, path[1]))
+        page = await _with_retry(lambda: reader._versions(query, path[0], path[1], *path[3:]))
         return gate.select_granted(query, page.records[:1])
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions that the caller may see. Only some purposes of use get more than the latest one."""
-        return await _with_retry(lambda: self._versions(query, path[0], path[1], "*"))
+        reader = self._for_one_read()
+        return await _with_retry(lambda: reader._versions(query, path[0], path[1], "*"))
 
     async def find_records(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
@@ -211,10 +218,10 @@ class VaultReader:
 
     async def chart_meant(self, query: RecordQuery, kind: str, identifier: str, version: str = "") -> str | None:
         """Return the patient in whose chart a read would find a record. Raise what it does for an ambiguous id."""
-        requester = await self._requester(query)
-        async with aclosing(self._patients_with(query, requester, kind, identifier, version)) as patients:
+        requester, reader = await self._requester(query), self._for_one_read()
+        async with aclosing(reader._patients_with(query, requester, kind, identifier, version)) as patients:
             async for patient in patients:
-                if listed_as((await self._readable(query, requester, patient))[0], kind, {identifier}):
+                if listed_as((await reader._readable(query, requester, patient))[0], kind, {identifier}):
                     return patient
         return None
 
@@ -227,7 +234,7 @@ class VaultReader:
                 yield patient
             return
         look = partial(self._holding, query, requester, kind, identifier)
-        is_visible, shared = partial(self._is_visible, query, kind, identifier), self._shared_ids(requester, 1)
+        is_visible, shared = partial(self._is_visible, query, kind, identifier), self._shared_ids(requester)
         choice = ChartChoice(
             query, requester, self.sessions, self.locator, shared, kind, identifier, version, look, is_visible
         )
@@ -235,8 +242,14 @@ class VaultReader:
             async for patient in patients:
                 yield patient
 
-    def _shared_ids(self, requester: Requester, time_share: float) -> SharedIds:
-        return SharedIds(requester, [(one.custodian, time_share * one.timeout_s) for one in self.vaults])
+    def _shared_ids(self, requester: Requester) -> SharedIds:
+        def timeouts_s() -> list[tuple[CustodianClient, float]]:
+            return [(x.custodian, 0 if self._is_silent(x) else _IDS_SHARE * x.timeout_s) for x in self.vaults]
+
+        return SharedIds(requester, timeouts_s, self.locator)
+
+    def _is_silent(self, vault: VaultCustodian) -> bool:
+        return self._silent is not None and vault.name in self._silent
 
     async def _holding(
         self, query: RecordQuery, requester: Requester, kind: str, identifier: str, patient: str
@@ -248,10 +261,10 @@ class VaultReader:
             merged.extend(others)
             return [Listed(custodian, pid, one) for one in records]
 
-        listed, missing = await self._ask_vaults(query, requester, patient, ask)
+        listed, _ = await self._ask_vaults(query, requester, patient, ask)
         named = [one for one in listed if one.record.resource_id == identifier and one.record.resource_type in kinds]
         duplicates = await self._merged(requester, patient, merged) if merged and not named else []
-        return Holding(patient, named, [name for _, name, _ in duplicates], not missing)
+        return Holding(patient, named, [name for _, name, _ in duplicates])
 
     async def _is_visible(self, query: RecordQuery, kind: str, identifier: str, patient: str) -> bool:
         if not may_be_hidden(query, kind):
@@ -290,8 +303,10 @@ class VaultReader:
         if not listed or not self.locator.is_complete:
             return ids
         names = {f"Binary/{one}": records for one, records in listed.items()}
-        shared = await self._shared_ids(requester, _LINKS_SHARE).among(names)
-        return ids if shared is None else {one for one in ids if one not in listed or f"Binary/{one}" in shared}
+        sharing = await self._shared_ids(requester).among(names)
+        if not sharing.is_confirmed:
+            return ids
+        return {one for one in ids if one not in listed or f"Binary/{one}" in sharing.shared}
 
     async def referenced(
         self,
@@ -483,12 +498,17 @@ class VaultReader:
                 missing[vault.name] = _TOO_OLD
             except (Unavailable, PeerFault, trio.TooSlowError):
                 missing[vault.name] = _SILENT
+                if self._silent is not None:
+                    self._silent.add(vault.name)
 
         pids = {vault.name: pid for vault, pid in await self._charts(patient) if query.is_about(patient)}
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
             for vault in self.vaults:
-                nursery.start_soon(at, vault, pids.get(vault.name))
+                if self._is_silent(vault):
+                    missing[vault.name] = _SILENT
+                else:
+                    nursery.start_soon(at, vault, pids.get(vault.name))
         if pids:
             self.timing.record(trio.current_time() - began)
         else:

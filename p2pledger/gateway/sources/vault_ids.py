@@ -1,9 +1,11 @@
 """Find out which chart a reader means by the id of a record in a vault.
 
 Charts that came from different servers can use the same id. A request can name its chart with `?patient=ID`. Otherwise
-the reader's hints and open charts say where to look, but never what she means, since the id may come from an old link
-or from a colleague. So the record is served only if every custodian confirms that no other chart uses its id
-(`custodian/service/record_ids.py`). To spare readers a refusal, a link to a file names its chart unless they do.
+the reader's hints and open charts say where to look, but not what she means, since the id may come from an old link or
+from a colleague. So the custodians are asked whether another chart uses the id (`custodian/service/record_ids.py`), and
+the gateway remembers each id that one does. If a custodian cannot tell, an id is served only if it is not among those,
+and the reader has met it in exactly one chart. To spare readers a refusal, a link to a file names its chart unless all
+custodians confirm its id.
 """
 
 import json
@@ -68,8 +70,16 @@ class Holding:
     records: Sequence[Listed]
     duplicates: Sequence[str] = ()
     """The patients who are merged with this one."""
-    is_complete: bool = True
-    """Whether all custodians have answered."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sharing:
+    """What is known about some ids of one chart."""
+
+    shared: Collection[str]
+    """The `Type/id` that another chart uses too."""
+    is_confirmed: bool
+    """Whether all custodians have said that no other chart uses the remaining ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,15 +87,21 @@ class SharedIds:
     """Asks the custodians whether other charts use the ids of one chart."""
 
     requester: Requester
-    timeouts_s: Sequence[tuple[CustodianClient, float]]
+    timeouts_s: Callable[[], Sequence[tuple[CustodianClient, float]]]
+    """Returns how long to wait for each custodian. One with no time is not asked."""
+    locator: Locator
 
-    async def among(self, names: Mapping[str, Sequence[Listed]]) -> set[str] | None:
-        """Return the `Type/id` that another chart uses, given this chart's records, or None if any cannot tell."""
+    async def among(self, names: Mapping[str, Sequence[Listed]]) -> Sharing:
+        """Find out which `Type/id` another chart uses, given this chart's records under each."""
         if len(names) > RECORD_NAMES_MAX:
-            return None
-        steps = [partial(self._ask, custodian, timeout_s, names) for custodian, timeout_s in self.timeouts_s]
+            return Sharing((), is_confirmed=False)
+        steps = [partial(self._ask, custodian, timeout_s, names) for custodian, timeout_s in self.timeouts_s()]
         replies = await gather(steps, len(steps) or 1)
-        return None if None in replies else {name for reply in replies for name in reply or ()}
+        shared = {name for reply in replies for name in reply or () if name in names}
+        self.locator.note_shared(shared)
+        if None in replies:
+            return Sharing(shared | await self.locator.shared_among(names), is_confirmed=False)
+        return Sharing(shared, is_confirmed=True)
 
     async def _ask(
         self, custodian: CustodianClient, timeout_s: float, names: Mapping[str, Sequence[Listed]]
@@ -95,6 +111,8 @@ class SharedIds:
         pid = Bytes16(next(iter(pids.values()), bytes(16)))
         chart = ListAllowed(Bytes16(reader.keys.organisation), pid, reader.purpose)
         question = FindSharedIds(chart, (*pids,), tuple(one for one in names if one not in pids), reader.colleague)
+        if not timeout_s:
+            return None
         with suppress(Unavailable, PeerFault, Rejected), trio.move_on_after(timeout_s):
             return await custodian.shared_ids(reader.keys, question)
         return None
@@ -118,6 +136,10 @@ class ChartChoice:
     """Tells whether a read in one patient's chart would return the record. This needs an access."""
 
     @property
+    def _name(self) -> str:
+        return f"{self.kind}/{self.identifier}"
+
+    @property
     def _is_unmistakable(self) -> bool:
         return self.query.chart is not None or is_globally_unique(self.identifier)
 
@@ -132,26 +154,26 @@ class ChartChoice:
         opened = self.sessions.open_patients(self.requester, self.query.now_ms)
         charts = _distinct(meant, listing if named is None else ()) or _distinct(opened, await self._recent())
         is_at_hand = len(charts) == 1 and charts[0] in (*listing, *opened)
-        tried = charts if is_at_hand and await self._may_try(charts[0]) else []
+        tried = charts if is_at_hand and await self._may_try(charts[0], meant) else []
         for patient in tried:
             yield patient
         held, lacking = await self._holders(charts, meant)
         if named is None and self._is_unmistakable:  # Such a reference can safely lead into another patient's chart.
             others = [] if held else [one for one in _distinct(opened, await self._recent()) if one not in charts]
             held, lacking = held or (await self._holders(others, ()))[0], 0
-        chosen = await self._choose(held, lacking)
+        chosen = await self._choose(held, lacking, meant)
         if chosen is not None and chosen not in tried:
             yield chosen
         if named is None and not self.locator.is_complete:
             raise RequestError(_UNKNOWN_CHART)
 
-    async def _may_try(self, patient: str) -> bool:
+    async def _may_try(self, patient: str, meant: Sequence[str]) -> bool:
         """Return whether the reader's last list of a chart settles the choice, which spares asking for a new one."""
         if self._is_unmistakable:
             return True
         known = self.sessions.last_listed(self.requester, patient)
         records = [] if self.version else listed_as(known, self.kind, {self.identifier}).get(self.identifier)
-        if records and (fault := await self._doubt(Holding(patient, records))) is not None:
+        if records and (fault := await self._doubt(Holding(patient, records), meant)) is not None:
             if fault is _AMBIGUOUS and not await self.is_visible(patient):  # The consents may have changed since.
                 return False
             await self._refuse(fault, [patient])
@@ -159,11 +181,10 @@ class ChartChoice:
 
     async def _met(self) -> list[str]:
         """Return the charts in which the reader has met the id. Other gateways' knowledge may be needed to be sure."""
-        name = f"{self.kind}/{self.identifier}"
-        met = await self.locator.charts_with(self.query, [name])
+        met = await self.locator.charts_with(self.query, [self._name])
         if not (self.locator.is_complete or self.version or self._is_unmistakable):
             raise RequestError(_UNKNOWN_CHART)
-        return met.get(name, [])
+        return met.get(self._name, [])
 
     async def _recent(self) -> list[str]:
         with suppress(RequestError):  # `charts` reports the outage if nothing is found.
@@ -189,24 +210,28 @@ class ChartChoice:
     async def _look_at(self, charts: Sequence[str]) -> list[Holding]:
         return await gather([partial(self.look, one) for one in charts], _CHARTS_AT_ONCE)
 
-    async def _choose(self, held: Sequence[Holding], lacking: int) -> str | None:
+    async def _choose(self, held: Sequence[Holding], lacking: int, meant: Sequence[str]) -> str | None:
         """Return the only chart that the reader can mean, or None if none has the record. Refuse to guess."""
         for chart in held:
             if any(version_id(one.record.ref) == self.version for one in chart.records):
                 return chart.patient
         if not held:
             return None
+        if len(held) > 1 and self.kind not in CORE_DIRECTORY:  # A custodian of release 0.3.0 would never say so.
+            self.locator.note_shared([self._name])
         if lacking or (len(held) > 1 and (self.kind not in CORE_DIRECTORY or self.query.chart is not None)):
             await self._refuse(_AMBIGUOUS, [one.patient for one in held])
-        if not self._is_unmistakable and (fault := await self._doubt(held[0])) is not None:
+        if not self._is_unmistakable and (fault := await self._doubt(held[0], meant)) is not None:
             await self._refuse(fault, [one.patient for one in held])
         return held[0].patient
 
-    async def _doubt(self, chart: Holding) -> Fault | None:
-        """Return the reason to refuse, unless every other record with this id is a copy of this chart's."""
-        name = f"{self.kind}/{self.identifier}"
-        shared = await self.shared.among({name: chart.records}) if chart.is_complete else None
-        return _UNCONFIRMED if shared is None else _AMBIGUOUS if shared else None
+    async def _doubt(self, chart: Holding, meant: Sequence[str]) -> Fault | None:
+        """Return the reason, if there is any, not to serve the record from this chart."""
+        sharing = await self.shared.among({self._name: chart.records})
+        if sharing.shared:
+            return _AMBIGUOUS
+        is_only_chart_met = {*meant} == {chart.patient} and self.locator.is_complete
+        return None if sharing.is_confirmed or is_only_chart_met else _UNCONFIRMED
 
     async def _refuse(self, fault: Fault, patients: Sequence[str]) -> NoReturn:
         """Raise the fault, unless it would reveal a record that the reader may not see in any of these charts."""

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
@@ -118,19 +117,10 @@ async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_pat
     assert (await outage.listed(), await refusal(hers, 1)) == (0, Code.E_REVOKED)
 
 
-async def test_a_stand_in_knows_which_ids_another_chart_uses(outage: Outage) -> None:
-    """The allergy is this patient's alone, so for any other chart its id is taken."""
+async def test_a_stand_in_confirms_no_id_because_it_may_lack_batches(outage: Outage) -> None:
     await outage.brief()
-    names = ("AllergyIntolerance/1",)
-    stand_in, real = outage.stand_in.vault, outage.stand_in.vault.manifest
-    stand_in.manifest = lambda batch_id: _with_short_ids(real(batch_id))
-    question = FindSharedIds(ListAllowed(id16("Berg"), id16("another"), "TREAT"), (), (*names, "Basic/none"))
-    assert await outage.client.shared_ids(PHYSICIAN, question) == names
-
-
-def _with_short_ids(manifest):
-    """The sample's ids are UUIDs, which are not indexed."""
-    return replace(manifest, entries=tuple(replace(one, resource_id="1") for one in manifest.entries))
+    question = FindSharedIds(ListAllowed(id16("Berg"), id16("another"), "TREAT"), (), ("Basic/none",))
+    assert await outage.client.shared_ids(PHYSICIAN, question) is None
 
 
 async def test_a_stand_in_serves_only_on_the_custodians_terms(outage: Outage) -> None:

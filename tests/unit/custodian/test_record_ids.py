@@ -1,14 +1,21 @@
 """A custodian knows which ids several charts use, whenever and however their records were stored."""
 
 import pytest
+import trio
 
+from p2pledger.custodian.erasure import EraseOrder, erase_in_vault
 from p2pledger.custodian.service import record_ids
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.record_ids import INDEXED, PROGRESS, USES, RecordIds
+from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.fhir.identity import is_globally_unique
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.health.records.erasure import ErasedPart
+from p2pledger.primitives.errors import Code, Rejected, StoreError
+from p2pledger.records.batch_index import IndexSettings
+from p2pledger.records.id_rows import INDEXED, PROGRESS, USES, VARIOUS, IdRows
+from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed, SharedIdsReply
 from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.wallet.keyring import Patient
 from tests.unit.client.readers import CUSTODIAN, PHYSICIAN
 from tests.unit.custodian.stage import PARTNER, STRANGER
 from tests.unit.execution.ledger import id16
@@ -50,7 +57,6 @@ async def test_the_index_is_built_in_steps_outlasts_its_records_and_notices_a_re
         tables, vault = Tables(tmp_path / "office.db", CUSTODIAN), place.hospital.ward.vault
         index = another_service(place, tables)
         monkeypatch.setattr(record_ids, "PATIENCE_S", 0)
-        monkeypatch.setattr(record_ids, "_BATCHES_AT_ONCE", 1)
         assert [await shared(index), await shared(index)] == [None, ("Encounter/1",)]
         assert await shared(index, BEN) == ("Encounter/1", "Encounter/2")
         for table in (USES, INDEXED, PROGRESS):
@@ -82,13 +88,14 @@ async def test_rows_of_format_1_are_read_and_a_newer_format_or_a_damaged_manifes
 
 
 @pytest.mark.slow
-async def test_a_partner_cannot_find_out_whose_a_hidden_record_is(tmp_path, nursery):
+async def test_a_partner_cannot_find_out_whose_a_hidden_record_is_or_who_has_a_chart(tmp_path, nursery):
     async with two_charts(tmp_path, readers=("ann",)) as place:
-        await place.custodian.take_in(bundle(finding("5", **about("ben"))), [("ben", BEN)])
+        ben = {"resourceType": "Patient", "id": "ben"}
+        await place.custodian.take_in(bundle(ben, finding("5", **about("ben"))), [("ben", BEN)])
 
         async def ask(gateway, pid, reader=PHYSICIAN.signing):
             links = VaultConnectionPool(nursery, place.hospital.ward.chain.chain, gateway)
-            asked = question(pid, ("Encounter/2", "Observation/5"))
+            asked = question(pid, ("Encounter/2", "Observation/5", "Patient/ben"))
             return (await links.ask(place.custodian.address, asked, SharedIdsReply, reader)).names
 
         assert await ask(PARTNER, PID) == ("Observation/5",)
@@ -96,3 +103,58 @@ async def test_a_partner_cannot_find_out_whose_a_hidden_record_is(tmp_path, nurs
         with pytest.raises(Rejected) as refused:
             await ask(STRANGER, PID, None)
         assert refused.value.code is Code.E_ROLE
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_indexed", [True, False])
+async def test_an_erased_id_stays_taken_but_no_longer_leads_to_its_patient(tmp_path, is_indexed):
+    async with two_charts(tmp_path, ("north", "north")) as place:
+        tables, store = Tables(tmp_path / "office.db", CUSTODIAN), place.hospital.ward.vault.store
+        vault, index = Vault(store, CUSTODIAN.box, index=IndexSettings(tables)), another_service(place, tables)
+        assert not is_indexed or await shared(index) == ("Encounter/1",)
+        (manifest,) = vault.chart(PID)
+        names = ("Encounter/2", "Practitioner/1")
+        gone = tuple(one.index for one in manifest.entries if f"{one.resource_type}/{one.fhir_id}" in names)
+        order = EraseOrder(id16("erasure"), PID, manifest.custodian, (ErasedPart(manifest.batch_id, gone),), ())
+        list(erase_in_vault(order, vault, CUSTODIAN, Patient(PID, CUSTODIAN.box.public)))
+        assert (await index.answer(PHYSICIAN.account, question(BEN, names), is_partner=False)).names == names[:1]
+        with tables.reading() as rows:
+            assert IdRows(rows).uses(names)["Encounter/2"].chart == VARIOUS
+
+
+@pytest.mark.slow
+async def test_services_share_the_work_and_repeat_what_a_crash_has_left_half_done(tmp_path, monkeypatch):
+    async with two_charts(tmp_path) as place:
+        first, second, third = (another_service(place, Tables(tmp_path / "office.db", CUSTODIAN)) for _ in range(3))
+
+        def crash(*_):
+            raise StoreError("the connection is lost")
+
+        async def check(index):
+            assert await shared(index) == ("Encounter/1",)
+
+        monkeypatch.setattr(record_ids, "PATIENCE_S", 600)
+        with monkeypatch.context() as patch:
+            patch.setattr(IdRows, "note_indexed", crash)
+            assert await shared(first) is None
+        async with trio.open_nursery() as nursery:
+            for index in (second, third):
+                nursery.start_soon(check, index)
+        await check(first)
+
+
+@pytest.mark.slow
+async def test_a_lookup_does_not_wait_while_the_index_is_being_built(tmp_path, monkeypatch):
+    async with two_charts(tmp_path) as place:
+        index, replies = another_service(place, Tables(tmp_path / "office.db", CUSTODIAN)), []
+        rounds = [False, True]
+
+        def catch_up():
+            if is_done := rounds.pop(0):
+                replies.append(trio.from_thread.run(shared, index))
+            return is_done
+
+        with monkeypatch.context() as patch:
+            patch.setattr(index, "_catch_up", catch_up)
+            await index._build()
+        assert (replies, await shared(index)) == ([None], ("Encounter/1",))

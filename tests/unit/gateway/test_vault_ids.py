@@ -6,10 +6,12 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
+import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.search.paging import WHOLE
@@ -21,7 +23,7 @@ from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.vault.custodian_wire import FindSharedIds
+from p2pledger.vault.custodian_wire import FindSharedIds, SharedIdsReply
 from tests.unit.client.readers import CUSTODIAN
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.two_hospitals import entries
@@ -299,26 +301,100 @@ async def test_a_patient_is_not_served_under_an_id_that_is_somebody_elses_here(t
         assert (await place.ask("GET", "Observation/7?patient=ben")).json()["status"] == "amended"
 
 
-async def test_every_custodian_must_confirm_an_id_even_one_that_does_not_know_the_patient(tmp_path):
-    async with two_charts(tmp_path) as place:
-        reader, own = place.writing.records, place.custodian
-        # Berg's vault once more, as another member's: it has an Encounter/2, but in no chart that is known as Ann's.
-        other = CustodianClient(links := Links(own.links), own.address, id16("Tal"))
-        reader.vaults.append(VaultCustodian(other, "Tal", "urn:tal:patients", is_foreign=True))
-        assert await links_of(place, "ann") == ["Binary/1?patient=ann", "Binary/2?patient=ann"]
-        assert await statuses(place, "Encounter/2") == [409]
-        for links.failure in (Rejected(Code.E_FORMAT, "release 0.3.0"), Unavailable("down")):
-            answer = await place.ask("GET", "Encounter/2")
-            assert answer.status_code == 503 and "?patient=ID" in answer.text
-            assert await statuses(place, "Encounter/2?patient=ann") == [200]
-            assert await statuses(place, "Encounter/2", scope="user/Encounter.rs?status=planned") == [404]
+def add_member(place, timeout_s=600):
+    """Add Berg's vault once more, as another member's. It knows nobody, so to it every id is in another chart."""
+    own = place.custodian
+    other = CustodianClient(links := Links(own.links), own.address, id16("Tal"))
+    place.writing.records.vaults.append(VaultCustodian(other, "Tal", "urn:tal:patients", timeout_s, is_foreign=True))
+    return links
 
 
 class Links:
     def __init__(self, real):
-        self.real, self.failure = real, None
+        self.real, self.failure, self.hung = real, None, []
 
     async def ask(self, address, question, *more):
-        if self.failure is not None and isinstance(question, FindSharedIds):
-            raise self.failure
+        if self.failure == "hangs":
+            self.hung.append(question)
+            await trio.sleep_forever()
+        if isinstance(question, FindSharedIds) and self.failure == "indexes":
+            return SharedIdsReply(None)
+        if isinstance(question, FindSharedIds) and self.failure == "is old":
+            raise Rejected(Code.E_FORMAT, "release 0.3.0")
+        if self.failure == "is down":
+            raise Unavailable("down")
         return await self.real.ask(address, question, *more)
+
+
+@pytest.mark.parametrize("failure", ["is down", "is old", "indexes"])
+async def test_while_a_member_cannot_confirm_ids_a_reader_gets_what_she_has_found_in_one_chart(tmp_path, failure):
+    async with two_charts(tmp_path) as place:
+        add_member(place).failure = failure
+        await statuses(place, "Encounter?patient=ann&_id=1")
+        answer = await place.ask("GET", "Encounter/2")  # She has not met this id, so it comes from elsewhere.
+        assert answer.status_code == 503 and "?patient=ID" in answer.text
+        assert await statuses(place, "Encounter/2", scope="user/Encounter.rs?status=planned") == [404]
+        await statuses(place, "Encounter?patient=ann")
+        assert (await place.ask("GET", "Encounter/2")).json()["subject"] == {"reference": "Patient/ann"}
+        assert await links_of(place, "ann") == ["Binary/1?patient=ann", "Binary/2?patient=ann"]
+        paths = ("Binary/2?patient=ann", "Binary/2", "Encounter/2/_history", "Encounter/1")
+        assert await statuses(place, *paths) == [200, 200, 200, 409]  # Berg still knows of Ben's Encounter/1.
+
+
+@pytest.mark.usefixtures("shared_hints")
+async def test_a_collision_that_a_member_has_reported_outlasts_its_outage_and_a_restart(tmp_path, nursery):
+    async with two_charts(tmp_path) as place:
+        links = add_member(place)
+        for links.failure in (None, "is down"):
+            use_hints(place, hints := Hints.beside(place.store, 100))
+            nursery.start_soon(hints.save_always)
+            assert await statuses(place, "Encounter?patient=ann", "Encounter/2") == [200, 409]
+
+
+async def test_a_collision_that_one_reader_has_met_in_an_old_vault_is_refused_to_all(tmp_path, monkeypatch):
+    async with two_charts(tmp_path) as place:
+
+        async def cannot_tell(*_):
+            return None
+
+        monkeypatch.setattr(CustodianClient, "shared_ids", cannot_tell)
+        place.hospital.staff("dr-weber,physician,,", "dr-lang,physician,,")
+        assert await statuses(place, "Observation?patient=ann", "Observation/1", "Practitioner/1") == [200] * 3
+        assert await statuses(place, "Observation?patient=ben", "Observation/1", "Practitioner/1") == [200, 409, 503]
+        paths = ("Observation?patient=ann", "Observation/1", "Observation/2")
+        assert await statuses(place, *paths, who="dr-lang") == [200, 409, 200]
+
+
+async def test_a_read_waits_only_once_for_a_member_that_hangs(tmp_path):
+    """Each wait takes most of the time that a request has."""
+    async with two_charts(tmp_path) as place:
+        await statuses(place, "Encounter?patient=ann")
+        links = add_member(place, timeout_s=0.01)
+        links.failure = "hangs"
+        for path in ("Encounter/2", "Encounter/2?patient=ann"):
+            place.writing.records.sessions._sessions.clear()  # As at another gateway.
+            links.hung.clear()
+            assert (await statuses(place, path), len(links.hung)) == ([200], 1)
+
+
+async def test_directory_records_of_merged_patients_are_included_from_the_referring_chart(tmp_path, monkeypatch):
+    async with two_charts(tmp_path, merges=[PatientMerge(PID, BEN)]) as place:
+        vault, queries, real_search = place.writing.records, [], VaultReader.search
+
+        async def search(_, query, *more):
+            queries.append(query)
+            return await real_search(vault, query, *more)
+
+        async def none_of_our_own(_, query, *more):
+            return gate.select_granted(query, [])
+
+        monkeypatch.setattr(VaultReader, "search", search)
+        monkeypatch.setattr(VaultReader, "referenced", none_of_our_own)
+        await statuses(place, "Patient?_id=ann")
+        query, source = queries[0], ChartSource("Berg", id16("Berg"), vault, None, Aliases("v", None, Hints()))
+        merged = MergedReader(ChartSource("Own", id16("Berg"), vault, None), [source])
+        results = (await merged.search(query, ["Observation"], "ann", [("_id", "at-v.1")], WHOLE)).records
+        assert {one.patient for one in results} == {"ann", "ben"}
+        doctors = (await merged.referenced(query, results, "Practitioner", ["at-v.1"])).records
+        names = {(one.patient, one.item.resource["name"][0]["text"]) for one in doctors}
+        assert names == {("ann", "north"), ("ben", "south")}
