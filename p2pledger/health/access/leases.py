@@ -24,7 +24,6 @@ from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Millis
-from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 LEASE, CLOSE = b"p2gl", b"p2gc"
@@ -120,7 +119,16 @@ def as_logged(allowed: AccessRequest) -> AccessRequest:
 
 def close(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
     """Execute `LeaseClose`; see that class for the refusal codes."""
+    return _close(lease_of(operation.access_id, state), operation, call, state)
+
+
+def close_with_current_key(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
+    """Execute `LeaseClose` in protocol version 4, where a gateway still closes its leases after a change of its key."""
     lease = lease_of(operation.access_id, state)
+    return _close(lease and with_current_key(lease, state), operation, call, state)
+
+
+def _close(lease: Access | None, operation: LeaseClose, call: Call, state: StateView) -> Outcome:
     if lease is None or lease.decision != Code.OK:
         raise Refused(Code.E_NOT_FOUND)
     closed_by = tagged_hash(Domain.LEASE_CLOSE, encode((call.author, operation)))
@@ -138,14 +146,6 @@ def close(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
         line.access_id, line.pid, line.decision, line.basis, line.consent_id, line.purpose, line.sequence, hashed
     )
     return Outcome(writes, [encode(event)])
-
-
-def close_with_current_key(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
-    """Execute `LeaseClose` in protocol version 4, where a gateway still closes its leases after a change of its key."""
-    lease, changed = lease_of(operation.access_id, state), Overlay(state)
-    if lease is not None:
-        changed.apply({state_keys.access(operation.access_id): encode(with_current_key(lease, state))})
-    return close(operation, call, changed)
 
 
 def _closing_line(operation: LeaseClose, lease: Access, call: Call, state: StateView) -> log.LogLine:

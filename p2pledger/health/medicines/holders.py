@@ -16,6 +16,7 @@ from p2pledger.health.medicines import contracts, stock, trade_keys
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.state.memory import remembered
 from p2pledger.state.view import StateView
 
 
@@ -54,6 +55,7 @@ def take_over(operation: TradeKeyTakeOver, call: Call, state: StateView) -> Outc
     return Outcome({key: successor}, [encode(TradeKeyTakenOver(operation.key, successor))])
 
 
+@remembered
 def acting_key(key: AccountKey, state: StateView) -> AccountKey:
     """Return the key that acts for a pack's holder or receiver. `medicines.client.acting_key` asks a node the same."""
     if trade_keys.trade_key_of(key, state) is None:
