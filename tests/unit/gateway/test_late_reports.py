@@ -1,6 +1,7 @@
 """What was shown during an outage reaches the patient's log, however long it lasts and whatever the chain then says."""
 
 import pytest
+from msgspec.structs import replace
 
 from p2pledger.audit.sentences import Explainer
 from p2pledger.client.access_marks import shown_in_outage_ms
@@ -10,7 +11,10 @@ from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.journal.store import JournalEntry
+from p2pledger.health import state_keys
+from p2pledger.health.identity import directory
 from p2pledger.i18n import ENGLISH
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import ConsentCard
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
@@ -96,6 +100,35 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journa
     assert place.running.journal.contradicted == 2
     assert sorted(shown_in_outage_ms(line.access_id) or 0 for line in late) == [0, shown_ms, shown_ms]
     assert sorted(one[:9] for one in await sentences(place)) == ["Asked, an", "Was shown", "Was shown"]
+
+
+def late_entries(place: Place) -> list[tuple[bytes, int | None]]:
+    return [(line.reader, shown_in_outage_ms(line.access_id)) for line in place.log("ann")[1:]]
+
+
+async def test_the_gateway_reports_in_its_own_name_for_a_suspended_reader(place: Place) -> None:
+    """Nodes refuse a suspended key, and whoever leaves the staff list is suspended."""
+    await outage(place)
+    shown_ms, place.node.is_stuck = place.chain.now_ms, False
+    custodian = place.running.ledger.as_account(place.organisation.account)
+    await custodian.submit(directory.IdentitySuspend(place.log("ann")[0].actor))
+    place.chain.now_ms += 30 * HOUR_MS
+    place.chain.tick()
+    await send_journal(place)
+    assert (late_entries(place), waiting(place)) == ([(place.running.ledger.account, shown_ms)] * 2, [])
+
+
+async def test_the_accesses_of_a_suspended_organisation_wait_until_it_is_resumed(place: Place) -> None:
+    await outage(place)
+    first, shown_ms, place.node.is_stuck = place.log("ann")[0], place.chain.now_ms, False
+    member = directory.organisation_of(first.organisation, place.chain.state)
+    place.chain.now_ms += 30 * HOUR_MS
+    for is_active, count in ((False, 2), (True, 0)):
+        place.chain.state.apply({state_keys.organisation(member.id): encode(replace(member, is_active=is_active))})
+        place.chain.tick()
+        await send_journal(place)
+        assert len(waiting(place)) == count
+    assert late_entries(place) == [(first.reader, shown_ms)] * 2
 
 
 @pytest.mark.usefixtures("each_database")

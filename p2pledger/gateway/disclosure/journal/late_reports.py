@@ -46,15 +46,17 @@ class LateReports:
 
     async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
         """Journal a late report of an access whose records were shown. `is_shown` is that of the new entry."""
-        operation, requester = operation_of(entry.transaction), await self._reader(entry)
-        if requester is None:  # The reader never reached the chain. The access details still say who it was.
+        operation, named = operation_of(entry.transaction), await self._named(entry)
+        requester = None if named is None or await self._is_suspended(named) else await self._reader(entry, named)
+        if requester is None:  # No node would accept the reader's key. The access details still say who it was.
             requester = _requester(self.staff_keys.of("", GATEWAY), operation)
         request = Request(operation, frozenset(), is_shown, await self._statement(operation))
         await self._keep(entry.transaction, requester, request, report_id(entry.transaction))
 
     async def repeat_denial(self, entry: JournalEntry) -> None:
         """Journal a refused request again, unless nobody can sign in the reader's name."""
-        operation, requester = operation_of(entry.transaction), await self._reader(entry)
+        operation, named = operation_of(entry.transaction), await self._named(entry)
+        requester = None if named is None else await self._reader(entry, named)
         if requester is not None:
             request = Request(operation, frozenset(), False, await self._statement(operation))
             await self._keep(entry.transaction, requester, request, operation.access_id)
@@ -66,14 +68,14 @@ class LateReports:
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
         await self.decisions.journal(requester, request, body.nonce if is_free else None)
 
-    async def _reader(self, entry: JournalEntry) -> Requester | None:
+    async def _named(self, entry: JournalEntry) -> JournalledReader | None:
+        return entry.reader or await self._registered_reader(entry.transaction.body.sender)
+
+    async def _reader(self, entry: JournalEntry, named: JournalledReader) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if that is impossible."""
-        named = entry.reader or await self._registered_reader(entry.transaction.body.sender)
-        if named is None:
-            return None
         caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
         reader, keys = await self._roles(caller), self.staff_keys.of(named.issuer, named.subject)
-        if reader is None and not await self._is_registered(keys):
+        if reader is None and await self._standing(keys) is Code.E_UNKNOWN_ACTOR:
             return None
         operation = operation_of(entry.transaction)
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
@@ -96,12 +98,16 @@ class LateReports:
                 raise
             return None
 
-    async def _is_registered(self, keys: PersonKeys) -> bool:
+    async def _is_suspended(self, named: JournalledReader) -> bool:
+        return await self._standing(self.staff_keys.of(named.issuer, named.subject)) is Code.E_SUSPENDED
+
+    async def _standing(self, keys: PersonKeys) -> Code:
+        """Return OK for a registered and active reader, and otherwise the custodian service's refusal code."""
         try:
             await self.directory.custodian.reader(keys.account)
         except Rejected as error:
-            return error.code is not Code.E_UNKNOWN_ACTOR
-        return True
+            return error.code
+        return Code.OK
 
     async def _statement(self, operation: AccessRequest) -> AccessStatement | None:
         """Return the written reason of an emergency access, which the custodian service kept when it cosigned."""
