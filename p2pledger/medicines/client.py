@@ -226,13 +226,24 @@ async def take_over_operations(ledger: LedgerClient, address: AccountKey) -> lis
     """Return the operations that stop a trade key if necessary, and take over its goods. Raises InvalidInput."""
     if not await ledger.can(TradeKeyTakeOver):
         raise InvalidInput("taking over an address needs protocol version 4; the members must upgrade the chain first")
+    is_stopped = (await _trade_key(ledger, address)).is_stopped
+    if await ledger.current(keys.trade_successor(address)) is not None:
+        raise InvalidInput(f"a member has already taken over {address.hex()}, and can ship its goods to you")
+    return [TradeKeyTakeOver(address)] if is_stopped else [TradeKeyStop(address), TradeKeyTakeOver(address)]
+
+
+async def stop_operation(ledger: LedgerClient, address: AccountKey) -> TradeKeyStop:
+    """Return the operation that stops a trade key. Raises InvalidInput."""
+    if (await _trade_key(ledger, address)).is_stopped:
+        raise InvalidInput(f"{address.hex()} is already stopped")
+    return TradeKeyStop(address)
+
+
+async def _trade_key(ledger: LedgerClient, address: AccountKey) -> TradeKey:
     data = await ledger.current(keys.trade_key(address))
     if data is None:
         raise InvalidInput(f"{address.hex()} is not an address that 'medicine address' has created")
-    if await ledger.current(keys.trade_successor(address)) is not None:
-        raise InvalidInput(f"a member has already taken over {address.hex()}, and can ship its goods to you")
-    is_stopped = decode(TradeKey, data, limits.STATE_VALUE_BYTES_MAX).is_stopped
-    return [TradeKeyTakeOver(address)] if is_stopped else [TradeKeyStop(address), TradeKeyTakeOver(address)]
+    return decode(TradeKey, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 # Telling those who may recall a lot who holds it
@@ -346,8 +357,26 @@ def _fault(names: PackageNames, printed: Gs1Code, unit: Unit, lot: Lot, time_ms:
 
 
 async def _custody(ledger: LedgerClient, whole: Pack, trader: Trader, time_ms: int) -> tuple[Code, str]:
-    if await trader.signer_for(ledger, whole.owner, time_ms) is None:
+    signer = await trader.signer_for(ledger, whole.owner, time_ms)
+    if signer is None:
         return Code.E_NOT_OWNER, "genuine, but on the ledger somebody else holds it: receive it first, or report it"
+    if signer.public != whole.owner and await ledger.current(keys.CONSENT_RULE) is None:  # Version 4 sets it.
+        return (
+            Code.E_NOT_OWNER,
+            "genuine, but your old account key holds it: upgrade the chain to protocol version 4",
+        )
+    if signer.public != trader.wallet.account.public and await _is_stopped(ledger, AccountKey(signer.public)):
+        return Code.E_NOT_OWNER, f"genuine, but its address is stopped: run 'medicine take-over {signer.public.hex()}'"
     if whole.to is not None:
         return Code.E_STATE, "genuine, but you have shipped it: 'medicine cancel-shipment' takes its pack back"
     return Code.OK, "genuine, and yours"
+
+
+async def _is_stopped(ledger: LedgerClient, address: AccountKey) -> bool:
+    """Return whether a trade key is known to be stopped. Only members may look that up."""
+    try:
+        return (await _trade_key(ledger, address)).is_stopped
+    except Rejected as refusal:
+        if refusal.code is not Code.E_ROLE:
+            raise
+        return False

@@ -28,6 +28,18 @@ if TYPE_CHECKING:
 
 CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
 PACK = click.argument("pack", metavar="SSCC")
+SIGNERS = click.option(
+    "--with", "members", metavar="NAME", multiple=True, help="A member that will sign the draft. Can be repeated."
+)
+VALID_FOR = click.option(
+    "--valid-for",
+    "valid_ms",
+    type=DurationValue(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+DRAFT_FILE = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 
 
 @click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE")
@@ -164,20 +176,32 @@ def address(connection: Connection) -> None:
     connection.session.show({"address": key.public})
 
 
+@medicine.command("stop")
+@click.argument("address", type=Hex(32))
+@SIGNERS
+@VALID_FOR
+@DRAFT_FILE
+@with_connection
+def stop(connection: Connection, address: bytes, members: tuple[str, ...], valid_ms: int, target: Path | None) -> None:
+    """Draft the stop of an address that was stolen or misused. This cannot be undone.
+
+    Its goods cannot move until a member gets them with 'medicine take-over'. A majority of the members, including you,
+    must sign the draft with 'tx sign'.
+    """
+    from p2pledger.cli.governance.tx import make_draft
+    from p2pledger.medicines.client import stop_operation
+    from p2pledger.primitives.ids import AccountKey
+
+    account = connection.organisation().account
+    operation = _own_node(connection).ask(account, lambda ledger: stop_operation(ledger, AccountKey(address)))
+    make_draft(connection, account, operation, [connection.member(name) for name in members], target, valid_ms)
+
+
 @medicine.command("take-over")
 @click.argument("address", type=Hex(32))
-@click.option(
-    "--with", "members", metavar="NAME", multiple=True, help="A member that will sign the draft. Can be repeated."
-)
-@click.option(
-    "--valid-for",
-    "valid_ms",
-    type=DurationValue(),
-    default="12h",
-    show_default=True,
-    help="How long the draft stays valid; less than 24h.",
-)
-@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
+@SIGNERS
+@VALID_FOR
+@DRAFT_FILE
 @with_connection
 def take_over(
     connection: Connection, address: bytes, members: tuple[str, ...], valid_ms: int, target: Path | None
