@@ -154,8 +154,12 @@ class Admission:
                 f"{duties} of {len(operations)} operations are a validator's duties; key {account.hex()} may send "
                 + ("only duties" if sender.is_validator else "none of them"),
             )
-        if not sender.may_send:
+        if not sender.may_send and not self._may_report(account, operations):
             raise Rejected(Code.E_SUSPENDED, f"the identity of key {account.hex()} is suspended")
+
+    def _may_report(self, account: AccountKey, operations: Sequence[Record]) -> bool:
+        application = self._executor.application  # It need not inherit from `Application`.
+        return hasattr(application, "may_report") and application.may_report(operations, account, self._executor.state)
 
     def admit(self, transaction: Transaction, now: Now) -> None:
         """Add a transaction with verified signatures to the mempool, or raise Rejected."""

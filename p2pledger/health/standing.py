@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 
 from p2pledger.execution.contract import Duty
 from p2pledger.health import state_keys
-from p2pledger.health.access.leases import LeaseClose
+from p2pledger.health.access import leases
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, ConsentRevoke
@@ -23,6 +23,7 @@ from p2pledger.health.medicines import contracts as medicines
 from p2pledger.health.medicines import trade_keys
 from p2pledger.health.policies.conditions import ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
+from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import AccountKey
@@ -43,7 +44,7 @@ def require_standing(operation: Record, author: AccountKey, state: StateView) ->
 def is_proxy(author: AccountKey, state: StateView) -> bool:
     """Return whether a key's owner has been appointed as a proxy, a role that the employer's suspension leaves alone.
 
-    This is for admission. The contracts check the appointment's period and powers.
+    The contracts check the appointment's period and powers.
     """
     identity = directory.identity_by_key(author, state)
     if identity is None or identity.is_suspended:
@@ -55,6 +56,22 @@ def is_proxy(author: AccountKey, state: StateView) -> bool:
         if proxy.ended is None:
             return True
     return False
+
+
+def closes_own_lease(operation: Record, author: AccountKey, state: StateView) -> bool:
+    """Return whether this closes an open lease of the sender, who is not suspended even if the employer is.
+
+    This is for admission. Without its close, the patient's log would never fix which records a lease has shown.
+    """
+    identity = directory.identity_by_key(author, state)
+    if not isinstance(operation, leases.LeaseClose) or identity is None or identity.is_suspended:
+        return False
+    lease = leases.lease_of(operation.access_id, state)
+    return lease is not None and leases.is_held_by(leases.with_current_key(lease, state), author)
+
+
+def _is_active_or_proxy(author: AccountKey, state: StateView) -> bool:
+    return directory.may_act(author, state) or is_proxy(author, state)
 
 
 def _is_any_key(author: AccountKey, state: StateView) -> bool:
@@ -83,5 +100,6 @@ _SENDERS: Mapping[type[Record], Callable[[AccountKey, StateView], bool]] = {
     **dict.fromkeys(_BACKED_BY_OTHERS, _is_any_key),
     **dict.fromkeys(_PERSONAL, _is_person_or_active),
     **dict.fromkeys(medicines.CONTRACTS, trade_keys.may_trade),
-    LeaseClose: _is_current_key,  # It reports what has been shown already.
+    IntegrityAlert: _is_active_or_proxy,  # Whoever can still read can report an altered record.
+    leases.LeaseClose: _is_current_key,  # It reports what has been shown already.
 }

@@ -3,7 +3,7 @@
 This version is still open: its operations may change until a release closes it.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -25,6 +25,7 @@ from p2pledger.health.policies.steps import has_hooks, steps_of_requests
 from p2pledger.health.registry import Operation
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules
+from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.rules import three, two
@@ -50,6 +51,10 @@ class FourthApplication(three.ThirdApplication):
     def may_send(self, author: AccountKey, state: StateView) -> bool:
         """Return whether this key may send transactions: as before, or as a proxy whose employer is suspended."""
         return super().may_send(author, state) or standing.is_proxy(author, state)
+
+    def may_report(self, operations: Sequence[Record], author: AccountKey, state: StateView) -> bool:
+        """Return whether a suspended member's gateway closes one of its open leases. A close is always alone."""
+        return standing.closes_own_lease(operations[0], author, state)
 
     def execute(self, operation: Operation, call: Call, state: StateView) -> Outcome:
         """Execute one operation with its contract, unless its sender is suspended or replaced. Raises Refused."""

@@ -1,9 +1,16 @@
 """From protocol version 4 on, execution itself stops suspended and replaced keys, which their own node can let in."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.chain.transaction import parse
+from p2pledger.engine.admission import Admission
+from p2pledger.engine.events import Now
+from p2pledger.engine.mempool import Mempool
 from p2pledger.execution.governance import Ready
+from p2pledger.health.access.leases import LEASE
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
@@ -20,12 +27,15 @@ from p2pledger.health.medicines.contracts import UnitsEnd
 from p2pledger.health.medicines.trade_keys import TradeKeyStop
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
-from p2pledger.primitives.errors import Code
+from p2pledger.health.records.integrity import IntegrityAlert
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.rules import four, three
 from tests.fuzz.records import sample_of
 from tests.unit.execution.ledger import codes, hash32, id16, key
 from tests.unit.health.medicines import AGENCY, MAKER, PHARMACIES, TRADER, Trade, units
-from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, SEE, TAL, WALD, World, account, registration
+from tests.unit.health.test_key_changes import NEW, rotate_person, with_lease
+from tests.unit.health.test_leases import CLOSING, GATEWAY
+from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PID, SEE, TAL, WALD, World, account, batch, registration
 
 MEMBER, STAFF, SUSPENDED = "Tal", "doctor", "nurse"
 RETIRED = ("Wald", "rotated", "revoked")
@@ -149,8 +159,52 @@ def test_a_proxy_keeps_her_powers_while_her_employer_is_suspended():
 
 def test_admission_lets_in_no_other_stopped_sender():
     world = with_stopped_senders()
-    admitted = [name for name in (*STOPPED, "Berg", "new") if four.RULES.may_send(account(name), world.state)]
-    assert admitted == ["Berg", "new"]
+    let_in = [name for name in (*STOPPED, "Berg", "new") if four.RULES.may_send(account(name), world.state)]
+    assert let_in == ["Berg", "new"]
+
+
+def admitted(world, sender, operation):
+    executor = SimpleNamespace(application=world.application, last=world.header(), executed=0, state=world.state)
+    transaction = parse(world.signed(sender, operation))
+    try:
+        Admission(world.founding, executor, Mempool()).precheck(transaction, Now(0, world.now_ms))
+    except Rejected as refusal:
+        return refusal.code
+    return Code.OK
+
+
+@pytest.mark.parametrize(("rules", "code"), [(3, Code.E_SUSPENDED), (4, Code.OK)])
+def test_admission_lets_a_suspended_members_gateway_close_its_open_lease(rules, code):
+    world = with_lease(rules)
+    suspend_tal(world)
+    assert admitted(world, GATEWAY, CLOSING) == code
+    unknown, other = replace(CLOSING, access_id=LEASE + bytes(12)), world.request()
+    attempts = [(GATEWAY, unknown), (GATEWAY, replace(other, access_id=CLOSING.access_id)), (DOCTOR, CLOSING)]
+    assert [admitted(world, *one) for one in (*attempts, (TAL, CLOSING))] == [Code.E_SUSPENDED] * 4
+    assert world.submit(GATEWAY, CLOSING) == Code.OK
+    assert admitted(world, GATEWAY, CLOSING) == Code.E_SUSPENDED
+
+
+def test_admission_takes_a_close_only_from_the_current_key_of_a_gateway_that_is_not_suspended_itself():
+    world = with_lease(4)
+    rotate_person(world, "gateway")
+    suspend_tal(world)
+    assert [admitted(world, one, CLOSING) for one in (GATEWAY, NEW)] == [Code.E_SUSPENDED, Code.OK]
+    world.events(BERG, OrganisationResume(id16("Tal")), cosigners=[SEE, WALD])
+    world.events(TAL, IdentitySuspend(id16("gateway")))
+    assert admitted(world, NEW, CLOSING) == Code.E_SUSPENDED
+
+
+def test_a_proxy_reports_an_altered_record_while_her_employer_is_suspended():
+    world = with_doctor_as_proxy()
+    world.events(BERG, batch())
+    suspend_tal(world)
+    assert reads_as_proxy(world) == Code.OK
+    alert = IntegrityAlert(id16("batch"), 0, id16("access"), hash32("committed"), hash32("given"))
+    assert world.submit(DOCTOR, alert) == Code.OK
+    world.events(DOCTOR, ProxyRevoke(PID, id16("doctor")))
+    assert world.submit(DOCTOR, replace(alert, index=1)) == Code.E_SUSPENDED
+    assert world.submit(BERG, replace(alert, access_id=None)) == Code.OK
 
 
 def test_a_proxy_who_is_suspended_herself_can_only_resign():
