@@ -36,6 +36,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x3B   | –                                 | ProxyRules: the consortium's rules for proxies    |
 | 0x3C   | pid (16) ‖ consent (16)           | the did of the proxy who signed the consent       |
 | 0x3D   | pid (16) ‖ did (16)               | consents that the proxy may have signed earlier   |
+| 0x3E   | pid (16)                          | consents that never open sensitive records        |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
@@ -126,6 +127,7 @@ PROXY_LIMIT = b"\x3a"
 PROXY_RULES = b"\x3b"
 CONSENT_SIGNER = b"\x3c"
 SIGNED_BEFORE = b"\x3d"
+NARROWED = b"\x3e"
 CONDITIONS = b"\xc6"
 POLICY_RESULT = b"\xc7"
 ACCESS = b"\x40"
@@ -337,6 +339,11 @@ def consent_signer(pid: bytes, identifier: bytes) -> bytes:
 def signed_before(pid: bytes, did: bytes) -> bytes:
     """Return the state key of the ids of the consents that a proxy may have signed under earlier appointments."""
     return SIGNED_BEFORE + pid + did
+
+
+def narrowed(pid: bytes) -> bytes:
+    """Return the state key of the ids of a patient's consents that a proxy's limit has narrowed for good."""
+    return NARROWED + pid
 
 
 def proxy_for(did: bytes, pid: bytes) -> bytes:

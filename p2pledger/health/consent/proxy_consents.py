@@ -1,8 +1,9 @@
 """What a limited proxy's consents permit, and which consents such a proxy can see.
 
 Nobody can pass on what they may not read, so a consent opens no sensitive records while its signer is limited, whenever
-it was signed. Breaking the glass opens them too, so such a consent adds nobody to a list of those who may break it. The
-patient's own consents would reveal her care, so a limited proxy sees only those of limited proxies.
+it was signed, and never if it was signed under a limit. Breaking the glass opens them too, so such a consent adds
+nobody to a list of those who may break it. The patient's own consents would reveal her care, so a limited proxy sees
+only those of limited proxies. `signers` says who has signed a consent.
 
 These rules are a view of the state. The chain decides by that view and nodes answer from it, so gateways and custodian
 services of every release apply the rules without knowing of them.
@@ -14,27 +15,27 @@ from msgspec.structs import replace
 
 from p2pledger.health import state_keys
 from p2pledger.health.consent import contracts as consent_contracts
-from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.health.consent.proxies import Proxy
-from p2pledger.health.consent.proxy_limits import is_limited, is_limited_key
+from p2pledger.health.consent.proxy_limits import is_limited, is_limited_key, proxies_of_all
 from p2pledger.health.consent.restrictions import only_denies
+from p2pledger.health.consent.signers import has_limited_signer, narrowed_ids, signers_of
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 
 def in_effect(pid: bytes, time_ms: int, state: StateView) -> StateView:
     """Return the state in which a patient's consents from limited proxies permit no sensitive records."""
-    if not any(is_limited(one, time_ms, state) for one in proxies.proxies_of(pid, state)):
+    for_good = narrowed_ids(pid, state)
+    if not for_good and not any(is_limited(one, time_ms, state) for one in proxies_of_all(pid, state)):
         return state
     limited, has_other_list = list[Consent](), False
     for one in consent_contracts.load_all(pid, state):
-        if any(is_limited(by, time_ms, state) for by in _signers(one, time_ms, state)):
+        if one.terms.consent_id in for_good or has_limited_signer(one, time_ms, state):
             limited.append(one)
         elif one.terms.btg == "named" and one.is_in_force(time_ms):
             has_other_list = True
@@ -91,55 +92,9 @@ def _without_traces(pid: bytes, hidden: Collection[bytes], state: StateView) -> 
 
 def is_confidential(consent: Consent, time_ms: int, state: StateView) -> bool:
     """Return whether a limited proxy may neither see nor undo a consent, because somebody else may have given it."""
-    signers = _signers(consent, time_ms, state)
+    signers = signers_of(consent, state)
     is_paper = consent.terms.consent_id in status_of(consent.terms.pid, state).paper
     return is_paper or not signers or not all(is_limited(one, time_ms, state) for one in signers)
-
-
-def appointment_writes(pid: bytes, did: bytes, time_ms: int, state: StateView) -> Writes:
-    """Return the writes that keep which consents a person may have signed, before a new appointment replaces theirs.
-
-    A first appointment gets an empty list, which tells it from one that was made before protocol version 4.
-    """
-    earlier, signed = proxies.proxy_of(pid, did, state), list[bytes]()
-    if earlier is not None:
-        unattributed = (one for one in consent_contracts.load_all(pid, state) if _lacks_signer(one, state))
-        signed = [one.terms.consent_id for one in unattributed if _may_have_signed(earlier, one, time_ms, state)]
-    return {state_keys.signed_before(pid, did): encode(signed)}
-
-
-def _lacks_signer(consent: Consent, state: StateView) -> bool:
-    terms = consent.terms
-    return terms.capacity != "patient" and state.get(state_keys.consent_signer(terms.pid, terms.consent_id)) is None
-
-
-def _signers(consent: Consent, time_ms: int, state: StateView) -> list[Proxy]:
-    """Return the proxy who signed a consent. On paper and before protocol version 4, return all who may have."""
-    terms = consent.terms
-    if terms.capacity == "patient":
-        return []
-    known = state.get(state_keys.consent_signer(terms.pid, terms.consent_id))
-    candidates = proxies.proxies_of(terms.pid, state)
-    if known is not None:
-        return [one for one in candidates if one.terms.proxy == known]
-    return [one for one in candidates if _may_have_signed(one, consent, time_ms, state)]
-
-
-def _may_have_signed(proxy: Proxy, consent: Consent, time_ms: int, state: StateView) -> bool:
-    terms = consent.terms
-    if proxy.granted >= consent.granted:
-        earlier = state.get(state_keys.signed_before(terms.pid, proxy.terms.proxy))
-        if earlier is None:  # Before version 4, an appointment could replace any other without a trace.
-            return True
-        if terms.consent_id in decode(tuple[Bytes16, ...], earlier, limits.STATE_VALUE_BYTES_MAX):
-            return True
-        if terms.consent_id not in status_of(terms.pid, state).paper:  # Only a form needs no registered signer.
-            return False
-    return (
-        "consent" in proxy.terms.powers
-        and (proxy.terms.kind == "guardian") == (terms.capacity == "guardian")
-        and time_ms < proxy.terms.valid_to_ms  # Only a form can outlast its signer's period.
-    )
 
 
 def _with(writes: Writes, state: StateView) -> StateView:

@@ -8,15 +8,18 @@ from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke
 from p2pledger.health.consent.denials import could_widen
 from p2pledger.health.consent.proxies import ProxyGrant
-from p2pledger.health.consent.proxy_consents import appointment_writes, is_confidential, leaves_her_room
+from p2pledger.health.consent.proxy_consents import is_confidential, leaves_her_room
 from p2pledger.health.consent.proxy_limits import ProxyLimit, ProxyLimited, is_herself, is_limited_key
 from p2pledger.health.consent.restrictions import DefaultRestore, PermissionGrant, Restrict
+from p2pledger.health.consent.signers import appointment_writes, has_limited_signer, narrowing_writes
 from p2pledger.health.enrolment import claims, decisions, paper
+from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.policies.conditions import ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Refused
+from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 
@@ -83,7 +86,26 @@ def _with_signer(
     is_limited = is_limited_key(terms.pid, call.author, call.time_ms, state)
     if is_limited and not leaves_her_room(terms.pid, writes, call.time_ms, state):
         raise Refused(Code.E_QUOTA)
-    return Outcome(writes, outcome.events)
+    return _narrowed_if_limited(Outcome(writes, outcome.events), terms, call, state)
+
+
+def record_form(operation: PaperConsent, call: Call, state: StateView) -> Outcome:
+    """Execute `PaperConsent`. A form that a limited proxy may have signed never opens sensitive records."""
+    outcome = granting.CONTRACTS[PaperConsent](operation, call, state)
+    return _narrowed_if_limited(outcome, operation.terms, call, state)
+
+
+def _narrowed_if_limited(
+    outcome: Outcome, terms: ConsentGrant | Restrict | ReaderBlock, call: Call, state: StateView
+) -> Outcome:
+    """Narrow a new consent for good if its signer is limited, so that it does not grow when the limit ends."""
+    after = Overlay(state)
+    after.apply(outcome.writes)
+    consent = consent_contracts.load(terms.pid, terms.consent_id, after)
+    assert consent is not None, "the plain contract has stored it"
+    if not has_limited_signer(consent, call.time_ms, after):
+        return outcome
+    return Outcome({**outcome.writes, **narrowing_writes(terms.pid, [terms.consent_id], state)}, outcome.events)
 
 
 def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
@@ -142,6 +164,7 @@ CONTRACTS: Contracts = {
     ProxyGrant: appoint,
     ConsentGrant: grant,
     ConsentGrantIf: grant,
+    PaperConsent: record_form,
     PermissionGrant: grant,
     Restrict: restrict,
     ReaderBlock: block,

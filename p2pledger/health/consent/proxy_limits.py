@@ -61,6 +61,16 @@ def is_herself(pid: bytes, did: bytes, state: Values) -> bool:
     return decode_status(state.get(state_keys.patient_status(pid))).owner == did
 
 
+def identities_of(pid: bytes, state: Values) -> list[bytes]:
+    """Return a patient's id, and those that are merged with it."""
+    return [pid, *(one.pid for one in decode_status(state.get(state_keys.patient_status(pid))).merged)]
+
+
+def proxies_of_all(pid: bytes, state: StateView) -> list[Proxy]:
+    """Return the proxies of a patient and of her merged identities, including ended ones."""
+    return [proxy for one in identities_of(pid, state) for proxy in proxies.proxies_of(one, state)]
+
+
 def limited_from_ms(proxy: Proxy, state: Values) -> int | None:
     """Return the block time from which a proxy is limited, or None if that never happens.
 
@@ -69,8 +79,7 @@ def limited_from_ms(proxy: Proxy, state: Values) -> int | None:
     pid, did = proxy.terms.pid, proxy.terms.proxy
     if is_herself(pid, did, state):
         return None
-    merged = (one.pid for one in decode_status(state.get(state_keys.patient_status(pid))).merged)
-    if any(setting_of(one, did, state) == "withheld" for one in (pid, *merged)):
+    if any(setting_of(one, did, state) == "withheld" for one in identities_of(pid, state)):
         return 0
     age = rules_of(state).age
     if age is None or proxy.terms.kind != "parent" or setting_of(pid, did, state) == "included":
@@ -93,4 +102,4 @@ def is_limited_key(pid: bytes, account: AccountKey, time_ms: int, state: StateVi
 
 def starts_ms(pid: bytes, state: StateView) -> Iterator[int]:
     """Yield the times at which a patient's proxies become limited, which no block announces."""
-    return filter(None, (limited_from_ms(one, state) for one in proxies.proxies_of(pid, state)))
+    return filter(None, (limited_from_ms(one, state) for one in proxies_of_all(pid, state)))

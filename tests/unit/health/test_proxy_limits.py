@@ -235,11 +235,20 @@ def test_only_a_proxy_with_the_power_and_the_capacity_may_have_signed_an_earlier
     assert upgraded(family).limit("nurse").code(labels=PSY) == code
 
 
-def test_a_proxy_whose_period_is_over_cannot_have_signed_a_consent_that_is_in_force():
+@pytest.mark.parametrize(("shorter_ms", "code"), [(0, Code.E_LABEL), (1, OK)])
+def test_a_proxy_cannot_have_signed_a_consent_that_outlasts_their_period(shorter_ms, code):
     family = Family()
-    assert family.appoint("nurse", valid_to_ms=family.birthday_ms) == family.submit(FATHER, family.for_her("old")) == OK
-    upgraded(family).limit("nurse").now_ms = family.birthday_ms - 1_000
-    assert (family.code(labels=PSY), family.code(labels=PSY)) == (Code.E_LABEL, OK)
+    assert family.appoint("nurse", valid_to_ms=family.majority_ms - shorter_ms) == OK
+    assert family.submit(FATHER, family.for_her("old")) == OK
+    assert upgraded(family).limit("nurse").code(labels=PSY) == code
+
+
+def test_a_limited_proxy_does_not_see_an_earlier_consent_of_a_proxy_whose_period_is_over():
+    family = Family()
+    assert family.appoint("nurse", valid_to_ms=family.birthday_ms) == OK
+    assert family.submit(NURSE, replace(family.for_her("old"), valid_to_ms=family.birthday_ms)) == OK
+    upgraded(family).limit().limit("father").now_ms = family.birthday_ms
+    assert family.seen_by("mother") == set()
 
 
 @pytest.mark.parametrize("changes", [{"powers": ("read",)}, {"kind": "guardian"}, {"valid_to_ms": GENESIS_MS + DAY_MS}])

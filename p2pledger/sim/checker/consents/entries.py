@@ -43,10 +43,12 @@ class Entry:
     # What the model adds later:
     signer: bytes | None = None
     """The proxy who signed it, where the chain records that."""
-    possible_signers: frozenset[bytes] = frozenset()
-    """Those who may have signed it under an appointment that has been replaced."""
-    outsiders: frozenset[bytes] = frozenset()
-    """Those whose current appointment is known to be later, and so cannot have let them sign it on the chain."""
+    possible_signers: frozenset[tuple[bytes, bytes]] = frozenset()
+    """The pid and did of each replaced appointment under which it may have been signed."""
+    outsiders: frozenset[tuple[bytes, bytes]] = frozenset()
+    """The same for appointments that are known to be later, and so cannot have let anybody sign it on the chain."""
+    is_narrowed: bool = False
+    """Whether it opens no sensitive records even if no signer is limited any more."""
     replaces_default: bool = False
     uses: int = 0
     is_revoked: bool = False

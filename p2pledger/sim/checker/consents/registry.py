@@ -131,20 +131,24 @@ class Registry:
     def is_limited(self, proxy: Proxy | None, time_ms: int) -> bool:
         return proxy is not None and self.limited_from_ms(proxy) <= time_ms
 
-    def signers(self, entry: Entry, time_ms: int) -> list[Proxy]:
+    def signers(self, entry: Entry) -> list[Proxy]:
         """Return the proxies who may have signed a consent."""
-        proxies = self.proxies[entry.pid]
         if entry.signer is not None:
-            return [proxies[entry.signer]]
+            return [self.proxies[entry.pid][entry.signer]]
         if entry.capacity == "patient":
             return []
-        able = (one for one in proxies.values() if "consent" in one.powers and time_ms < one.to_ms)
-        current = {one.did for one in able if entry.capacity == capacity_of(one)} - entry.outsiders
-        return [one for did, one in proxies.items() if did in current | entry.possible_signers]
+        pids = self.identities(entry.pid) if entry.is_paper else [entry.pid]
+        proxies = {(pid, did): one for pid in pids for did, one in self.proxies[pid].items()}
+        current = {name for name, one in proxies.items() if _is_able(one, entry)} - entry.outsiders
+        return [one for name, one in proxies.items() if name in current | entry.possible_signers]
+
+    def is_narrowed(self, entry: Entry, time_ms: int) -> bool:
+        """Return whether a consent opens no sensitive records because of who may have signed it."""
+        return entry.is_narrowed or any(self.is_limited(one, time_ms) for one in self.signers(entry))
 
     def is_confidential(self, entry: Entry, time_ms: int) -> bool:
         """Return whether somebody other than a limited proxy may have signed a consent."""
-        signers = self.signers(entry, time_ms)
+        signers = self.signers(entry)
         return entry.is_paper or not signers or not all(self.is_limited(one, time_ms) for one in signers)
 
     # Changes
@@ -174,7 +178,7 @@ class Registry:
                 return {*self.identities(pid), *self.identities(other)}
             case (Tag.ProxyGrant | Tag.ProxyRevoke | Tag.ProxyLimit, pid, *_):
                 self._change_proxy(operation, call)
-                return self.identities(pid) if operation[0] == Tag.ProxyLimit else [pid]
+                return [pid] if operation[0] == Tag.ProxyRevoke else self.identities(pid)
             case (Tag.ConsentRevoke | Tag.PaperWithdraw | Tag.DefaultRestore, name, *_):
                 return self.identities(self._end(self.entries[name], operation).pid)
             case (tag, *_) if tag in CONSENTS:
@@ -195,20 +199,24 @@ class Registry:
             self.proxies[pid][did].sensitive = rest[0]
 
     def _note_appointment(self, pid: bytes, did: bytes, call: Call) -> None:
-        for entry in self.charts[pid]:
-            if call.rules < RESTRICTIONS_FROM or any(one.did == did for one in self.signers(entry, call.time_ms)):
-                entry.possible_signers |= {did}
+        earlier = self.proxies[pid].get(did)
+        # An appointment without a trace counts for the forms of whatever identity is merged with this one later.
+        for entry in self.entries.values() if call.rules < RESTRICTIONS_FROM else self.all_entries(pid):
+            if call.rules < RESTRICTIONS_FROM or earlier in self.signers(entry):
+                entry.possible_signers |= {(pid, did)}
+                entry.is_narrowed |= self.is_limited(earlier, call.time_ms)
             elif not entry.is_paper:
-                entry.outsiders |= {did}
+                entry.outsiders |= {(pid, did)}
 
     def _add(self, entry: Entry, call: Call) -> Entry:
         # The chain cannot tell which of two transactions in one block came first.
-        in_this_block = (one for one in self.proxies[entry.pid].values() if one.untraced_ms == call.time_ms)
-        entry.possible_signers = frozenset(one.did for one in in_this_block)
+        appointed = (one for proxies in self.proxies.values() for one in proxies.values())
+        entry.possible_signers = frozenset((one.pid, one.did) for one in appointed if one.untraced_ms == call.time_ms)
         if call.rules < RESTRICTIONS_FROM:
             entry.replaces_default = not entry.base.readers and not (entry.is_paper and entry.only_denies)
         elif entry.capacity != "patient" and not entry.is_paper:
             entry.signer = self.by_key[call.sender].did
+        entry.is_narrowed = self.is_narrowed(entry, call.time_ms)
         people = (self.people[handle] for kind, handle in entry.named if kind == "person")
         groups = tuple(commitment("group", group) for person in people for group in _personal_groups(person))
         entry.base = entry.base._replace(readers=entry.base.readers + groups)
@@ -244,6 +252,11 @@ class Registry:
 def capacity_of(proxy: Proxy) -> str:
     """Return the capacity in which a proxy consents."""
     return "guardian" if proxy.kind == "guardian" else "proxy"
+
+
+def _is_able(proxy: Proxy, entry: Entry) -> bool:
+    is_in_period = entry.is_paper or entry.to_ms <= proxy.to_ms
+    return is_in_period and "consent" in proxy.powers and entry.capacity == capacity_of(proxy)
 
 
 def _personal_groups(person: Person) -> list[bytes]:

@@ -124,9 +124,7 @@ class Question:
         bans = [one for one in in_force if one.break_glass != "policy"]
         own = [one for one in bans if one.pid == request.pid]
         lists = [one for one in own if one.break_glass_readers]
-        hers = [
-            one for one in lists if not any(registry.is_limited(by, time_ms) for by in registry.signers(one, time_ms))
-        ]
+        hers = [one for one in lists if not registry.is_narrowed(one, time_ms)]
         named = [name for one in hers or lists for name in one.break_glass_readers]  # A limited proxy adds nobody.
         is_banned = any(one.break_glass == "never" for one in own) or (named and reading.shown not in named)
         has_reason = any(request.reason_commit or b"")
