@@ -28,6 +28,7 @@ from p2pledger.gateway.search.references import addresses_in, name_of, referred_
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.gateway.sources.same_ids import different_records, several_records
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.http.errors import RequestError
@@ -49,12 +50,17 @@ class MergedReader:
             return await self.own.records.read(query, *path)
         if path[0] == "Binary" and await self._locations(query, source, ["/".join(path)]):
             return await source.file(query, path[1])
-        page = gate.select_granted(query, await self._read_other(query, source, path[0], [path[1]]))
-        versions = {one for item in page.items for one in values_at(item.resource, ["meta", "versionId"])}
-        if len(page.records) != 1 or not versions.issuperset(path[3:]):
+        found = await self._read_other(query, source, path[0], [path[1]])
+        wanted = [one for one in found if {*path[3:]} <= {*values_at(one.item.resource, ["meta", "versionId"])}]
+        different = different_records(gate.select_granted(query, wanted))
+        if len(different) > 1:
+            raise RequestError(several_records(different))
+        if not different:
             await self.timing.wait()
+            if isinstance(source.records, VaultReader):
+                source.records.require_complete_lists()
             raise RequestError(NOT_FOUND)
-        return page
+        return gate.select_granted(query, different)
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions of one of our own records."""

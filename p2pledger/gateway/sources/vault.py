@@ -3,8 +3,8 @@
 import json
 import math
 from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
@@ -35,8 +35,9 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
+from p2pledger.gateway.sources.same_ids import different_records, require_one_file, several_records
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
-from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for
+from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
     ChartChoice,
     Holding,
@@ -124,30 +125,54 @@ class VaultReader:
     locator: Locator = field(default_factory=Locator)
     """Knows the records that a reader has written or been shown, and her latest charts, at whichever gateway."""
     file_space: FileSpace = field(default_factory=FileSpace)
-    _silent: set[str] | None = None
-    """During a read by id: the custodians that have failed to list a chart. There is no time to wait for them again."""
+    _missing: dict[str, str] | None = None
+    """During a read by id: why each custodian has failed to list a chart. There is no time to wait for one again."""
 
-    def _for_one_read(self) -> "VaultReader":
-        return replace(self, _silent=set()) if self._silent is None else self
+    @contextmanager
+    def _one_read(self) -> Iterator["VaultReader"]:
+        """Yield the reader for one read by id, and turn its NOT_FOUND into an outage if a list was incomplete."""
+        if self._missing is not None:
+            yield self
+            return
+        reader = replace(self, _missing={})
+        try:
+            yield reader
+        except RequestError as failure:
+            if failure.fault is NOT_FOUND:
+                reader.require_complete_lists()
+            raise
+
+    def require_complete_lists(self) -> None:
+        """Raise RequestError if a record that was not found may exist, because a custodian has failed."""
+        if self._missing:
+            raise RequestError(_fault_for(self._missing))
+        if copied := [vault.name for vault in self.vaults if vault.may_be_from_replica]:
+            text = f"Records of {', '.join(copied)} may come from a copy, which can lack this one. Try again later."
+            raise RequestError(replace(NO_LEDGER, text=text))
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
-        reader = self._for_one_read()
-        if path[0] == "Binary":
-            return await _with_retry(lambda: reader._file(query, path[1]))
-        page = await _with_retry(lambda: reader._versions(query, path[0], path[1], *path[3:]))
+        with self._one_read() as reader:
+            if path[0] == "Binary":
+                return await _with_retry(lambda: reader._file(query, path[1]))
+            page = await _with_retry(lambda: reader._versions(query, path[0], path[1], *path[3:]))
         return gate.select_granted(query, page.records[:1])
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions that the caller may see. Only some purposes of use get more than the latest one."""
-        reader = self._for_one_read()
-        return await _with_retry(lambda: reader._versions(query, path[0], path[1], "*"))
+        with self._one_read() as reader:
+            return await _with_retry(lambda: reader._versions(query, path[0], path[1], "*"))
 
     async def find_records(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Return the visible records of a patient that have these (type, id) names. A type of None matches any type."""
-        return await _with_retry(lambda: self._find_records(query, patient, names))
+        with self._one_read() as reader:
+            found = await _with_retry(lambda: reader._find_records(query, patient, names))
+        seen = {(kind, one.record.resource_id) for one, _ in found for kind in (None, one.record.resource_type)}
+        if not seen.issuperset(names):
+            reader.require_complete_lists()
+        return found
 
     async def _find_records(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
@@ -168,13 +193,28 @@ class VaultReader:
             self._patients_with(query, requester, resource_type, identifier, which.strip("*"))
         ) as patients:
             async for patient in patients:
-                for one in (await self._readable(query, requester, patient))[0]:
-                    if one.record.resource_type == resource_type and await self._has_id(one, identifier):
-                        page = await self._open_versions(query, requester, patient, one, which)
-                        if page.records:
-                            return await self._remember(query, requester, page)
+                readable = (await self._readable(query, requester, patient))[0]
+                of_type = (one for one in readable if one.record.resource_type == resource_type)
+                named = [one for one in of_type if await self._has_id(one, identifier)]
+                if which.strip("*"):
+                    named.sort(key=lambda one: version_id(one.record.ref) != which)
+                elif len(named) > 1 and resource_type != "Patient":  # Each custodian has a Patient for the same person.
+                    await self._require_copies(query, requester, patient, named)
+                for one in named:
+                    page = await self._open_versions(query, requester, patient, one, which)
+                    if page.records:
+                        return await self._remember(query, requester, page)
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
+
+    async def _require_copies(
+        self, query: RecordQuery, requester: Requester, patient: str, named: Sequence[Readable]
+    ) -> None:
+        """Refuse to choose among the visible records with one id, unless they are copies of the same record."""
+        by_key = {_version_key(one): one for one in named}
+        different = different_records(gate.select_granted(query, await self._open(query, requester, patient, by_key)))
+        if len(different) > 1:
+            raise RequestError(several_records(different))
 
     async def _has_id(self, one: Readable, identifier: str) -> bool:
         """Return whether a record is served under this id. For a Patient, `identifier` is the gateway's id for her."""
@@ -209,20 +249,25 @@ class VaultReader:
             async for patient in patients:
                 readable = (await self._readable(query, requester, patient))[0]
                 files = VaultFiles(readable, open_records, source, is_within_limits, self.file_space)
-                if (found := await files.find(identifier)) is not None:
-                    granted = self._grant(requester, found[0]).for_file(found[1], patient)
-                    if (page := gate.select_granted(query, [granted])).records:
-                        return page
+                found = [
+                    (one, file, gate.select_granted(query, [self._grant(requester, one).for_file(file, patient)]))
+                    for one, file in await files.find(identifier)
+                ]
+                if visible := [each for each in found if each[2].records]:
+                    await require_one_file(identifier, patient, [(one, file) for one, file, _ in visible])
+                    return visible[0][2]
         await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
     async def chart_meant(self, query: RecordQuery, kind: str, identifier: str, version: str = "") -> str | None:
         """Return the patient in whose chart a read would find a record. Raise what it does for an ambiguous id."""
-        requester, reader = await self._requester(query), self._for_one_read()
-        async with aclosing(reader._patients_with(query, requester, kind, identifier, version)) as patients:
-            async for patient in patients:
-                if listed_as((await reader._readable(query, requester, patient))[0], kind, {identifier}):
-                    return patient
+        requester = await self._requester(query)
+        with self._one_read() as reader:
+            async with aclosing(reader._patients_with(query, requester, kind, identifier, version)) as patients:
+                async for patient in patients:
+                    if listed_as((await reader._readable(query, requester, patient))[0], kind, {identifier}):
+                        return patient
+        reader.require_complete_lists()
         return None
 
     async def _patients_with(
@@ -249,7 +294,7 @@ class VaultReader:
         return SharedIds(requester, timeouts_s, self.locator)
 
     def _is_silent(self, vault: VaultCustodian) -> bool:
-        return self._silent is not None and vault.name in self._silent
+        return self._missing is not None and self._missing.get(vault.name) == _SILENT
 
     async def _holding(
         self, query: RecordQuery, requester: Requester, kind: str, identifier: str, patient: str
@@ -262,7 +307,11 @@ class VaultReader:
             return [Listed(custodian, pid, one) for one in records]
 
         listed, _ = await self._ask_vaults(query, requester, patient, ask)
-        named = [one for one in listed if one.record.resource_id == identifier and one.record.resource_type in kinds]
+        of_type = (one for one in listed if one.record.resource_type in kinds)
+        if kind == "Binary":
+            named = [one for one in of_type if is_file_named(one.record, identifier)]
+        else:
+            named = [one for one in of_type if one.record.resource_id == identifier]
         duplicates = await self._merged(requester, patient, merged) if merged and not named else []
         return Holding(patient, named, [name for _, name, _ in duplicates])
 
@@ -498,8 +547,6 @@ class VaultReader:
                 missing[vault.name] = _TOO_OLD
             except (Unavailable, PeerFault, trio.TooSlowError):
                 missing[vault.name] = _SILENT
-                if self._silent is not None:
-                    self._silent.add(vault.name)
 
         pids = {vault.name: pid for vault, pid in await self._charts(patient) if query.is_about(patient)}
         began = trio.current_time()
@@ -514,10 +561,10 @@ class VaultReader:
         else:
             await self.timing.wait()
         listed = [one for vault in self.vaults for one in found.get(vault.name, ())]
+        if self._missing is not None:
+            self._missing.update(missing)
         if missing and not listed:
-            silent = sorted(name for name, why in missing.items() if why == _SILENT)
-            text = f"These custodians did not answer: {', '.join(silent)}."
-            raise RequestError(replace(NO_LEDGER, text=text) if silent else CANNOT_COSIGN)
+            raise RequestError(_fault_for(missing))
         return listed, missing
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
@@ -571,6 +618,13 @@ class VaultReader:
             {"system": "urn:p2pledger:record", "value": version},
             query.now_ms,
         )
+
+
+def _fault_for(missing: Mapping[str, str]) -> Fault:
+    """Return the fault for a request that needs the lists of these custodians, given why each is missing."""
+    silent = sorted(name for name, why in missing.items() if why == _SILENT)
+    text = f"These custodians did not answer: {', '.join(silent)}."
+    return replace(NO_LEDGER, text=text) if silent else CANNOT_COSIGN
 
 
 async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:

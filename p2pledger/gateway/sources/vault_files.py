@@ -27,11 +27,13 @@ from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.reader import OpenedRecord
+from p2pledger.vault.custodian_wire import AllowedRecord
 
 STORED_FILE = "stored file"
 """The `place` of a DocumentReference that the gateway has written for a file."""
 _WITH_FILES = ("DocumentReference", "DiagnosticReport", "Media", "Communication")
 _OPENED_AT_ONCE = 20
+_UNIQUE = "file-"
 _INCOMPLETE = Fault(503, "transient", "A part of this file cannot be read from the vault.", retry_s=10)
 _MALFORMED = Fault(502, "exception", "The data of this stored Binary is not base64.")
 
@@ -47,23 +49,25 @@ class VaultFiles:
     is_within_limits: Callable[[ExtractedResource], bool]
     space: FileSpace
 
-    async def find(self, identifier: str) -> tuple[Readable, BinaryFile] | None:
-        """Return a file with its record, or None if the reader may not see it."""
+    async def find(self, identifier: str) -> list[tuple[Readable, BinaryFile]]:
+        """Return the files with this id that the reader may see, each with its record."""
+        found = list[tuple[Readable, BinaryFile]]()
         for one in self._named("Binary", identifier):
             (opened,) = await self.open([one])
             if opened.media_type == FHIR_JSON and await self._is_attached(one, binary := _parsed(opened)):
-                return one, await BinaryFile.of(_versioned(binary.resource, one), await self._content(one, binary))
+                content = await self._content(one, binary)
+                found.append((one, await BinaryFile.of(_versioned(binary.resource, one), content)))
         for one in self._named("DocumentReference", identifier):
             (opened,) = await self.open([one])
             if opened.media_type != FHIR_JSON and self.is_within_limits(document_for(one, "", opened)):
-                stated = {"resourceType": "Binary", "id": identifier, "contentType": opened.media_type}
-                return one, await BinaryFile.of(_versioned(stated, one), FileContent(Scratch(self.space), opened.data))
-        return None
+                stated = {"resourceType": "Binary", "id": one.record.resource_id, "contentType": opened.media_type}
+                content = FileContent(Scratch(self.space), opened.data)
+                found.append((one, await BinaryFile.of(_versioned(stated, one), content)))
+        return found
 
     def _named(self, kind: str, identifier: str, beside: Readable | None = None) -> Iterator[Readable]:
-        named = (
-            one for one in self.readable if (one.record.resource_type, one.record.resource_id) == (kind, identifier)
-        )
+        of_type = (one for one in self.readable if one.record.resource_type == kind)
+        named = (one for one in of_type if is_file_named(one.record, identifier))
         return (one for one in named if beside is None or one.custodian is beside.custodian)
 
     async def _is_attached(self, file: Readable, binary: ExtractedResource) -> bool:
@@ -116,6 +120,16 @@ class VaultFiles:
                 raise RequestError(_INCOMPLETE)
             content.append(opened[0].data)
         return content
+
+
+def unique_file_id(record: AllowedRecord) -> str:
+    """Return an id for a file that no other file has, even if their own ids are the same."""
+    return f"{_UNIQUE}{version_id(record.ref)}"
+
+
+def is_file_named(record: AllowedRecord, identifier: str) -> bool:
+    """Return whether a file is served under this id."""
+    return record.resource_id == identifier or (identifier.startswith(_UNIQUE) and unique_file_id(record) == identifier)
 
 
 def _is_apart(one: Readable, other: Readable) -> bool:

@@ -333,7 +333,10 @@ async def test_while_a_member_cannot_confirm_ids_a_reader_gets_what_she_has_foun
         await statuses(place, "Encounter?patient=ann&_id=1")
         answer = await place.ask("GET", "Encounter/2")  # She has not met this id, so it comes from elsewhere.
         assert answer.status_code == 503 and "?patient=ID" in answer.text
-        assert await statuses(place, "Encounter/2", scope="user/Encounter.rs?status=planned") == [404]
+        hidden_and_absent = await statuses(
+            place, "Encounter/2", "Encounter/9", scope="user/Encounter.rs?status=planned"
+        )
+        assert hidden_and_absent == [503 if failure == "is down" else 404] * 2
         await statuses(place, "Encounter?patient=ann")
         assert (await place.ask("GET", "Encounter/2")).json()["subject"] == {"reference": "Patient/ann"}
         assert await links_of(place, "ann") == ["Binary/1?patient=ann", "Binary/2?patient=ann"]
