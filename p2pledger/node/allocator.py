@@ -7,9 +7,9 @@ may get the next flush, so every arena would end up as large as the largest flus
 import ctypes
 import os
 import threading
-import time
 from collections.abc import Callable
 from functools import cache
+from select import select
 
 ARENAS = 2
 """One arena for the driver and one for the workers. More would not be faster, because most allocations hold the GIL."""
@@ -30,5 +30,5 @@ def keep_heap_small() -> None:
 
 def _trim_always(trim: Callable[[ctypes.c_size_t], int]) -> None:
     while True:
-        time.sleep(TRIM_S)
+        select([], [], [], TRIM_S)  # `time.sleep` fails under libfaketime, which `p2pledger chaos` uses.
         trim(ctypes.c_size_t(0))

@@ -24,7 +24,7 @@ def burst():
 
 trims = threading.Semaphore(0)
 if sys.argv[1] == "small":
-    allocator.time = type("Clock", (), {"sleep": lambda _: (trims.release(), resume.acquire())})
+    allocator.select = lambda *_: (trims.release(), resume.acquire())
     resume = threading.Semaphore(0)
     allocator.keep_heap_small()
     trims.acquire()
