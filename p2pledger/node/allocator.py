@@ -12,7 +12,7 @@ from functools import cache
 from select import select
 
 ARENAS = 2
-"""One arena for the driver and one for the workers. More would not be faster, because most allocations hold the GIL."""
+"""The arenas that all threads share. More would not be faster, because most allocations hold the GIL."""
 TRIM_S = 60.0
 _M_ARENA_MAX = -8
 

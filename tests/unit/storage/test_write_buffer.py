@@ -107,8 +107,9 @@ def test_a_closed_snapshot_answers_nothing_and_keeps_no_version_alive(tmp_path: 
         assert old.waiting.get(b"s:zzz") == b"buffered"
     flush(store, 2, {b"key": b"new"})
     assert old.waiting.next is None
-    with pytest.raises(StoreError):
-        old.get(b"zzz")
+    for read in (lambda: old.get(b"zzz"), lambda: [*old.scan(b"z")], lambda: old.tree(b"z"), old.buffered_lines):
+        with pytest.raises(StoreError):
+            read()
     store.close()
 
 
