@@ -26,6 +26,7 @@ from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.changed_record import read_changed
 from p2pledger.gateway.writes.stored import RecordWriter
 from p2pledger.http.errors import RequestError
 
@@ -51,6 +52,10 @@ class Reads:
         """Read a record, or one version of it."""
         page = await self.records.read(query, *path)
         return await gate.release(query, LogEntry("vread" if "_history" in path else "read"), page)
+
+    async def read_back(self, query: RecordQuery, name: tuple[str, str], tag: str | None) -> Released:
+        """Read the record with this type and id that was just stored under this ETag."""
+        return await gate.release(query, LogEntry("read"), await read_changed(self.records, query, name, tag))
 
     async def pages(self, query: RecordQuery) -> SearchPages:
         """Return the builder of paged results for one request."""

@@ -18,6 +18,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.search.definitions import values_at
@@ -28,7 +29,7 @@ from p2pledger.gateway.search.references import addresses_in, name_of, referred_
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.gateway.sources.overlay import OverlayReader
-from p2pledger.gateway.sources.same_ids import different_records, several_records
+from p2pledger.gateway.sources.same_ids import different_records, is_one_party, several_records
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.http.errors import RequestError
@@ -52,15 +53,16 @@ class MergedReader:
             return await source.file(query, path[1])
         found = await self._read_other(query, source, path[0], [path[1]])
         wanted = [one for one in found if {*path[3:]} <= {*values_at(one.item.resource, ["meta", "versionId"])}]
-        different = different_records(gate.select_granted(query, wanted))
-        if len(different) > 1:
-            raise RequestError(several_records(different))
+        visible = gate.select_granted(query, wanted).records
+        different = different_records(visible)
+        if len(different) > 1 and not is_one_party(path[0], await _original_id(source, path[1])):
+            raise several_records(different, visible)
         if not different:
             await self.timing.wait()
             if isinstance(source.records, VaultReader):
                 source.records.require_complete_lists()
             raise RequestError(NOT_FOUND)
-        return gate.select_granted(query, different)
+        return gate.select_granted(query, different[:1])
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return the versions of one of our own records."""
@@ -206,7 +208,7 @@ class MergedReader:
         for (patient, kind), names in sorted(searches.items()):
             search = ChartSearch(query, (kind,), patient, [("_id", ",".join(sorted(names)))])
             answer = await source.search(search, Slice(ranking=Ranking()))
-            if answer.fault is not None and answer.fault.status >= 429:
+            if answer.fault is not None and (answer.fault.status >= 429 or answer.fault is CANNOT_COSIGN):
                 raise RequestError(replace(answer.fault, text=" ".join(answer.warnings)))
             records = () if answer.page is None else answer.page.records
             self._remember(search, records)
@@ -237,7 +239,12 @@ async def _chart_with(query: RecordQuery, source: ChartSource, name: str, last_s
     if not isinstance(source.records, VaultReader) or source.aliases is None:
         return last_seen.patient
     kind, _, alias = name.partition("/")
-    return query.chart or await source.records.chart_meant(query, kind, await source.aliases.original(alias) or "")
+    return query.chart or await source.records.chart_meant(query, kind, await _original_id(source, alias))
+
+
+async def _original_id(source: ChartSource, alias: str) -> str:
+    """Return the id that a record has at its source, or an empty string if that is unknown."""
+    return alias if source.aliases is None else await source.aliases.original(alias) or ""
 
 
 async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice]]) -> list[SourceAnswer]:

@@ -35,7 +35,14 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
-from p2pledger.gateway.sources.same_ids import different_records, require_one_file, several_records
+from p2pledger.gateway.sources.same_ids import (
+    PARTIES,
+    SeveralRecords,
+    different_records,
+    is_one_party,
+    require_one_file,
+    several_records,
+)
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
@@ -211,10 +218,23 @@ class VaultReader:
         self, query: RecordQuery, requester: Requester, patient: str, named: Sequence[Readable]
     ) -> None:
         """Refuse to choose among the visible records with one id, unless they are copies of the same record."""
-        by_key = {_version_key(one): one for one in named}
-        different = different_records(gate.select_granted(query, await self._open(query, requester, patient, by_key)))
-        if len(different) > 1:
-            raise RequestError(several_records(different))
+        kind, identifier = named[0].record.resource_type, named[0].record.resource_id or ""
+        if is_one_party(kind, identifier):
+            return
+        by_key, stored = {_version_key(one): one for one in named}, dict[str, bytes]()
+
+        def note_stored(record: GrantedRecord, content: OpenedRecord) -> GrantedRecord:
+            stored[record.key] = content.data
+            return record
+
+        visible = gate.select_granted(query, await self._open(query, requester, patient, by_key, note_stored)).records
+        # The same bytes can be served differently, because `VaultLinks` resolves references at each custodian.
+        different = different_records({stored[one.key]: one for one in visible}.values())
+        if len(different) < 2:
+            return
+        sources = [await source_server(requester, by_key[one.key]) for one in different if kind in PARTIES]
+        if not is_one_party(kind, identifier, sources):
+            raise several_records(different, visible)
 
     async def _has_id(self, one: Readable, identifier: str) -> bool:
         """Return whether a record is served under this id. For a Patient, `identifier` is the gateway's id for her."""
@@ -321,6 +341,8 @@ class VaultReader:
             return bool(listed_as(readable, kind, {identifier}))
         try:
             return bool((await self.read(replace(query, chart=patient), kind, identifier)).records)
+        except SeveralRecords:
+            return True
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:
                 raise

@@ -173,7 +173,12 @@ class VaultSessions:
         lacking = [*filter(None, (part.only(lambda one: one.ref not in held) for part in parts))]
         new = await self._request_access(requester, pid, session.custodian, lacking) if lacking else ()
         replaced = {(one.record.resource_type, one.record.resource_id) for one in new if one.record.resource_id}
-        kept = (one for one in session.records if (one.record.resource_type, one.record.resource_id) not in replaced)
+        listed = {one.ref for part in parts for one in part.records}  # Another server's record can have the same id.
+        kept = (
+            one
+            for one in session.records
+            if one.record.ref in listed or (one.record.resource_type, one.record.resource_id) not in replaced
+        )
         return (*kept, *new)
 
     async def _still_allowed(self, requester: Requester, records: Sequence[Readable]) -> bool:

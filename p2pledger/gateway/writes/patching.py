@@ -12,6 +12,7 @@ from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import NO_SCOPE, TOO_SLOW
 from p2pledger.gateway.formats.patches import Patch
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.writes.changed_record import read_changed
 from p2pledger.gateway.writes.stored import (
     RESOURCE_BYTES_MAX,
     VERSION_CONFLICT,
@@ -34,7 +35,8 @@ async def patched(
     """
     assert request.identifier is not None
     patch, kind = Patch.parse(request.data), request.resource_type
-    released = await gate.release(query, LogEntry("read"), await records.read(query, kind, request.identifier))
+    page = await read_changed(records, query, (kind, request.identifier), request.match)
+    released = await gate.release(query, LogEntry("read"), page)
     (record,) = released.matches
     if not query.caller.scopes.permit("u", record.item.resource):
         raise RequestError(NO_SCOPE)

@@ -7,19 +7,23 @@ from dataclasses import replace
 import pytest
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.service import chart_lists
+from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
+from p2pledger.gateway.sources.vault_links import VaultLinks
 from p2pledger.http.errors import RequestError
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.test_vault_ids import Links, about, add_member, chart_of, statuses, two_charts
 from tests.unit.gateway.two_hospitals import entries
-from tests.unit.gateway.vaults import SYSTEM, finding
+from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
+UUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
 
 async def add_from_east(place):
@@ -28,8 +32,17 @@ async def add_from_east(place):
     for record in (one["resource"] for one in sent["entry"]):
         if record["resourceType"] == "Observation":
             record |= {"valueString": "east", "category": [{"coding": [{"code": "imaging"}]}]}
+        elif record["resourceType"] == "DocumentReference":
+            record["category"] = [{"coding": [{"code": "imaging"}]}]
         elif (record["resourceType"], record["id"]) == ("Binary", "1"):
             record["data"] = "ZWFzdA=="
+    await place.custodian.take_in(json.dumps(sent).encode(), [("ann", PID)])
+    place.hospital.ward.chain.tick()
+
+
+async def take_from(place, server, *records):
+    listed = [{"fullUrl": f"https://{server}.example/{x['resourceType']}/{x['id']}", "resource": x} for x in records]
+    sent = {"resourceType": "Bundle", "type": "collection", "entry": listed}
     await place.custodian.take_in(json.dumps(sent).encode(), [("ann", PID)])
     place.hospital.ward.chain.tick()
 
@@ -58,9 +71,79 @@ async def test_different_records_of_one_patient_are_refused_with_the_way_to_each
         assert only_visible.json()["valueString"] == "east"
         for one in found:
             answer = await place.ask("PUT", "Observation/1", one | {"valueString": f"new {one['valueString']}"})
-            assert answer.status_code == 200
+            assert answer.json()["valueString"] == f"new {one['valueString']}"
         updated = entries(await place.ask("GET", "Observation?patient=ann&_id=1"))
         assert sorted(one["valueString"] for one in updated) == ["new ann", "new east"]
+
+
+async def test_a_patch_changes_the_record_whose_version_it_names(tmp_path):
+    async with two_charts(tmp_path) as place:
+
+        async def amend(path, **more):
+            patch = [{"op": "replace", "path": "/status", "value": "amended"}]
+            return await place.ask("PATCH", path, patch, **{"Content-Type": "application/json-patch+json"}, **more)
+
+        await add_from_east(place)
+        assert advice(await amend("Observation/1?patient=ann"), "If-Match")
+        for one in entries(await place.ask("GET", "Observation?patient=ann&_id=1")):
+            tag = {"If-Match": f'W/"{one["meta"]["versionId"]}"'}
+            changed = (await amend("Observation/1", **tag)).json()
+            assert (changed["status"], changed["valueString"]) == ("amended", one["valueString"])
+        assert (await amend("Observation/1?patient=ann", **tag)).status_code == 412
+
+
+async def test_a_refusal_names_no_record_of_a_chart_that_is_only_guessed_and_no_hidden_file(tmp_path):
+    async with two_charts(tmp_path) as place:
+        await add_from_east(place)
+        await statuses(place, "Observation?patient=ann")
+        both = "user/Observation.rs?category=imaging user/Observation.rs?category=laboratory"
+        answer = await place.ask("GET", "Observation/1", scope=both)  # Ben has an Observation/1 too.
+        assert advice(answer, r"\?patient=ID|_history") == ["?patient=ID"]
+        no_document = "user/Binary.rs user/DocumentReference.rs?category=none"
+        assert await statuses(place, "Binary/1?patient=ann", scope=no_document) == [404]
+        one_document = no_document.replace("none", "imaging")
+        assert (await place.ask("GET", "Binary/1?patient=ann", scope=one_document)).text == "east"
+
+
+@pytest.mark.parametrize(("rules", "servers", "short"), [(2, ("north", "east"), 409), (1, ("north", "north"), 200)])
+async def test_copies_of_a_doctor_may_differ_but_those_of_a_drug_or_a_result_may_not(tmp_path, rules, servers, short):
+    """Protocol version 1 stores a changed record beside the earlier one."""
+    async with vault_place(tmp_path, rules, sample=False) as place:
+        names = (f"Practitioner/{UUID}", "Practitioner/1", f"Medication/{UUID}", f"Observation/{UUID}")
+        for server, language in zip(servers, ("de", "en"), strict=True):
+            records = [dict(zip(("resourceType", "id"), one.split("/"), strict=True)) for one in names[:3]]
+            records.append(finding(UUID, performer=[{"reference": one} for one in names[:2]]))
+            records[3]["focus"] = [{"reference": names[2]}]
+            await take_from(place, server, *(one | {"language": language} for one in records))
+        for kind, _, identifier in (one.partition("/") for one in names):
+            assert len(entries(await place.ask("GET", f"{kind}?patient=ann&_id={identifier}"), "match")) == 2
+        assert await statuses(place, *(f"{one}?patient=ann" for one in names)) == [200, short, 409, 409]
+
+
+async def test_the_same_prescription_is_one_record_even_if_only_one_vault_resolves_its_drug(tmp_path, monkeypatch):
+    async with vault_place(tmp_path, sample=False) as place:
+        order = {
+            "resourceType": "MedicationRequest",
+            "id": "1",
+            "medicationReference": {"reference": f"urn:uuid:{UUID}"},
+        }
+        for server in ("north", "east"):
+            await take_from(place, server, order | about("ann"))
+        links = iter([{f"urn:uuid:{UUID}": "Medication/1"}])  # A vault of release 0.3.0 knows no links.
+
+        async def known_once(*_):
+            return next(links, {})
+
+        monkeypatch.setattr(VaultLinks, "_links", known_once)
+        assert await statuses(place, "MedicationRequest/1?patient=ann") == [200]
+
+
+async def test_a_second_record_does_not_replace_the_first_after_a_consent_was_used_up(tmp_path, monkeypatch):
+    monkeypatch.setattr(chart_lists, "_is_used_up", lambda _: True)
+    async with two_charts(tmp_path) as place:
+        assert await statuses(place, "Observation/1?patient=ann") == [200]
+        await add_from_east(place)
+        assert await statuses(place, "Observation/1?patient=ann") == [409]
 
 
 async def test_a_record_that_the_same_server_sends_again_is_no_second_record(tmp_path):
@@ -89,6 +172,18 @@ async def test_a_vault_that_is_merged_into_the_chart_refuses_too(tmp_path, monke
         for one in found:
             (item,) = (await merged.read(query, "Observation", "at-v.1", "_history", one["meta"]["versionId"])).items
             assert item.resource["valueString"] == one["valueString"]
+        for server in ("north", "east"):
+            doctor = {"resourceType": "Practitioner", "id": UUID, "name": [{"text": server}]}
+            await take_from(place, server, finding("7", performer=[{"reference": f"Practitioner/{UUID}"}]), doctor)
+        assert len((await merged.read(query, "Practitioner", f"at-v.{UUID}")).records) == 1
+
+        async def too_old(*_):
+            raise RequestError(CANNOT_COSIGN)
+
+        monkeypatch.setattr(VaultReader, "search", too_old)
+        with pytest.raises(RequestError) as refused:
+            await merged.read(query, "Observation", "at-v.2")
+        assert refused.value.fault.issue == CANNOT_COSIGN.issue
 
 
 async def test_copies_at_two_custodians_are_one_record(tmp_path):
