@@ -253,11 +253,9 @@ def _by_consents(
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return Decision(reader, "none")
-    if request.purpose == "BTG":
-        for pid in (request.pid, *(one.pid for one in status_of(request.pid, state).merged)):
+    if request.purpose == "BTG" or request.labels:
+        for pid in proxy_limits.identities_of(request.pid, state):
             state = proxy_consents.in_effect(pid, time_ms, state)
-    elif request.labels:
-        state = proxy_consents.in_effect(request.pid, time_ms, state)
     return _for_staff(request, reader, time_ms, state)
 
 

@@ -43,7 +43,7 @@ class Reading:
         registry, request, time_ms = self._registry, self._request, self._time_ms
         if not entry.is_in_force(time_ms) or 0 < entry.uses_max <= entry.uses or not self._is_within(entry.base):
             return False
-        if request.labels and entry.pid == request.pid and registry.is_narrowed(entry, time_ms):
+        if request.labels and registry.is_narrowed(entry, time_ms):
             return False
         if not entry.permits:
             return any(map(self._is_within, entry.exceptions))
