@@ -65,18 +65,24 @@ def narrowing_writes(pid: bytes, ids: Sequence[bytes], state: StateView) -> Writ
 def appointment_writes(pid: bytes, did: bytes, time_ms: int, state: StateView) -> Writes:
     """Return the writes that keep what a person may have signed, before a new appointment replaces theirs.
 
-    The new appointment forgets their limit, so what that has narrowed is narrowed for good. A first appointment gets an
-    empty list, which tells it from one that was made before protocol version 4.
+    The new appointment forgets their limit, so what that has narrowed is narrowed for good, under merged identities
+    too. A first appointment gets an empty list, which tells it from one that was made before protocol version 4.
     """
     earlier, signed, writes = proxies.proxy_of(pid, did, state), list[bytes](), dict[bytes, bytes | None]()
     if earlier is not None:
+        theirs = (one for one in proxies_of_all(pid, state) if one.terms.proxy == did)
+        limited = [one for one in theirs if is_limited(one, time_ms, state)]
         for identity in identities_of(pid, state):
-            by_proxies = (one for one in consent_contracts.load_all(identity, state) if one.terms.capacity != "patient")
-            ids: list[bytes] = [one.terms.consent_id for one in by_proxies if _may_have_signed(earlier, one, state)]
-            signed += ids
-            if is_limited(earlier, time_ms, state):
-                writes |= narrowing_writes(identity, ids, state)
+            signed += _signed_by([earlier], identity, state)
+            if earlier in limited:
+                writes |= narrowing_writes(identity, _signed_by(limited, identity, state), state)
     return {**writes, state_keys.signed_before(pid, did): encode(signed)}
+
+
+def _signed_by(appointments: Sequence[Proxy], pid: bytes, state: StateView) -> list[bytes]:
+    """Return the ids of one identity's consents that may have been signed under any of these appointments."""
+    by_proxies = (one for one in consent_contracts.load_all(pid, state) if one.terms.capacity != "patient")
+    return [one.terms.consent_id for one in by_proxies if any(_may_have_signed(by, one, state) for by in appointments)]
 
 
 def _ids(data: bytes) -> tuple[Bytes16, ...]:

@@ -1,20 +1,27 @@
 """However an appointment ends or changes, what a limited proxy has granted opens no sensitive records."""
 
 import pytest
+from msgspec.structs import replace
 
+from p2pledger.client.patients import decode_consent_state
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.proxies import DeceasedMark, ProxyRevoke
 from p2pledger.health.consent.proxy_limits import starts_ms
 from p2pledger.health.consent.proxy_rules import NoConfidentialAge
+from p2pledger.health.consent.restrictions import PermissionGrant
+from p2pledger.health.enrolment.decisions import decide
 from p2pledger.health.enrolment.merges import PatientSeparate
+from p2pledger.health_wire.patient_api import GetConsentState
+from p2pledger.node.client_port.merged_consents import consent_state
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN
 from tests.unit.health.test_proxy_limits import FATHER, FOURTEEN, MOTHER, OK, PSY, Family
 from tests.unit.health.test_restrictions import upgraded
-from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, TAL
+from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, NURSE, TAL, account
 
 NARROWED, WHOLE = (OK, Code.E_LABEL), (OK, OK)
 
@@ -138,3 +145,39 @@ def test_a_new_appointment_of_a_proxy_who_is_not_limited_narrows_nothing_until_t
     appoint_anew(family)
     assert opens(family) == WHOLE
     assert opens(family.limit(pid=TWIN)) == NARROWED
+
+
+@pytest.mark.parametrize(("sensitive", "expected"), [("withheld", NARROWED), ("default", WHOLE)])
+def test_a_new_appointment_widens_nothing_that_its_limit_has_narrowed_under_a_merged_identity(sensitive, expected):
+    family = signed("ordinary").limit(sensitive="default", pid=TWIN).merged().limit(sensitive=sensitive)
+    resign(family)
+    assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == family.appoint("mother", powers=("read",)) == OK
+    assert opens(family) == expected
+
+
+@pytest.mark.parametrize(("parent_of", "guardian_of"), [(ANN, TWIN), (TWIN, ANN)])
+def test_a_new_appointment_narrows_nothing_for_good_where_only_one_of_two_is_limited(parent_of, guardian_of):
+    family = upgraded(Family()).merged()
+    assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == OK
+    assert family.appoint("mother", "parent", parent_of) == family.appoint("mother", "guardian", guardian_of) == OK
+    capacity = "proxy" if parent_of == TWIN else "guardian"
+    assert family.submit(MOTHER, replace(family.for_her("consent", pid=TWIN), capacity=capacity)) == OK
+    family.vote(FOURTEEN).now_ms = family.birthday_ms
+    assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == family.appoint("mother") == OK
+    assert opens(family.vote(NoConfidentialAge())) == WHOLE
+
+
+def test_the_chain_and_its_readers_agree_on_a_narrowed_consent_of_a_merged_identity():
+    family = upgraded(Family()).merged()
+    listing = family.for_her("listing", pid=TWIN, base="deny", exceptions=(PolicyException(),))
+    assert family.appoint("mother", pid=TWIN) == family.submit(MOTHER, listing) == OK
+    assert family.submit(ANN_KEY, family.terms("hers")) == family.code(labels=PSY) == OK
+    reply = consent_state(account("Berg"), GetConsentState(1, ANN), family.now_ms, family.limit().state)
+    request = family.request("any", NURSE, pid=ANN, basis=None, actor_opening=None, labels=PSY)
+    nurse = Reader(id16("nurse"), id16("Berg"), ("nurse",), (), may_break_glass=False)
+    setting = EvaluationContext("deny", family.now_ms)
+    predicted, decided = decide(request, nurse, decode_consent_state(reply), setting), family.read(labels=PSY)
+    expected = (Code.E_OBJECTION, id16("listing"))
+    assert (predicted.code, predicted.consent_id) == (decided.decision, decided.consent_id) == expected
+    assert family.submit(ANN_KEY, PermissionGrant(family.terms("later"), (id16("listing"),))) == OK
+    assert family.code(labels=PSY) == OK

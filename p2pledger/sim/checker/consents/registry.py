@@ -199,12 +199,17 @@ class Registry:
             self.proxies[pid][did].sensitive = rest[0]
 
     def _note_appointment(self, pid: bytes, did: bytes, call: Call) -> None:
-        earlier = self.proxies[pid].get(did)
+        earlier, identities = self.proxies[pid].get(did), self.identities(pid)
+        for entry in self.entries.values():
+            if entry.pid not in identities:  # An appointment keeps traces only of identities that are merged now.
+                entry.possible_signers -= {(pid, did)}
         # An appointment without a trace counts for the forms of whatever identity is merged with this one later.
         for entry in self.entries.values() if call.rules < RESTRICTIONS_FROM else self.all_entries(pid):
-            if call.rules < RESTRICTIONS_FROM or earlier in self.signers(entry):
+            theirs = [one for one in self.signers(entry) if one.did == did]
+            if self.is_limited(earlier, call.time_ms):
+                entry.is_narrowed |= any(self.is_limited(one, call.time_ms) for one in theirs)
+            if call.rules < RESTRICTIONS_FROM or earlier in theirs:
                 entry.possible_signers |= {(pid, did)}
-                entry.is_narrowed |= self.is_limited(earlier, call.time_ms)
             elif not entry.is_paper:
                 entry.outsiders |= {(pid, did)}
 
