@@ -1,7 +1,10 @@
 """What was shown during an outage reaches the patient's log, however long it lasts and whatever the chain then says."""
 
+from collections import Counter
+
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from p2pledger.audit.sentences import Explainer
 from p2pledger.client.access_marks import shown_in_outage_ms
@@ -109,26 +112,32 @@ def late_entries(place: Place) -> list[tuple[bytes, int | None]]:
 async def test_the_gateway_reports_in_its_own_name_for_a_suspended_reader(place: Place) -> None:
     """Nodes refuse a suspended key, and whoever leaves the staff list is suspended."""
     await outage(place)
+    assert (await place.get("Observation/virus")).status_code == 404
     shown_ms, place.node.is_stuck = place.chain.now_ms, False
     custodian = place.running.ledger.as_account(place.organisation.account)
     await custodian.submit(directory.IdentitySuspend(place.log("ann")[0].actor))
     place.chain.now_ms += 30 * HOUR_MS
     place.chain.tick()
-    await send_journal(place)
+    with capture_logs() as logged:
+        await send_journal(place)
     assert (late_entries(place), waiting(place)) == ([(place.running.ledger.account, shown_ms)] * 2, [])
+    assert [one["requests"] for one in logged if one["event"] == "denials_not_logged"] == [1]
 
 
 async def test_the_accesses_of_a_suspended_organisation_wait_until_it_is_resumed(place: Place) -> None:
     await outage(place)
+    assert (await place.get("Observation/virus")).status_code == 404
     first, shown_ms, place.node.is_stuck = place.log("ann")[0], place.chain.now_ms, False
     member = directory.organisation_of(first.organisation, place.chain.state)
     place.chain.now_ms += 30 * HOUR_MS
-    for is_active, count in ((False, 2), (True, 0)):
+    for is_active, counts in ((False, (3, 2)), (True, (0, 0))):
         place.chain.state.apply({state_keys.organisation(member.id): encode(replace(member, is_active=is_active))})
         place.chain.tick()
-        await send_journal(place)
-        assert len(waiting(place)) == count
-    assert late_entries(place) == [(first.reader, shown_ms)] * 2
+        with capture_logs() as logged:
+            await send_journal(place)
+        assert any(one["event"] == "journal_not_sent" for one in logged) is not is_active
+        assert (len(waiting(place)), place.running.journal.shown) == counts
+    assert Counter(late_entries(place)) == {(first.reader, shown_ms): 2, (first.reader, None): 1}
 
 
 @pytest.mark.usefixtures("each_database")

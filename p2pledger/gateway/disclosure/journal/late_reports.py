@@ -8,6 +8,8 @@ that expires is signed again in the same way, so no outage is too long.
 
 from dataclasses import dataclass, replace
 
+import structlog
+
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
@@ -28,6 +30,8 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import PersonKeys
 
+_log = structlog.get_logger()
+
 
 def report_id(transaction: Transaction) -> bytes:
     """Return the access id of a journalled transaction's late report."""
@@ -46,20 +50,23 @@ class LateReports:
 
     async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
         """Journal a late report of an access whose records were shown. `is_shown` is that of the new entry."""
-        operation, named = operation_of(entry.transaction), await self._named(entry)
-        requester = None if named is None or await self._is_suspended(named) else await self._reader(entry, named)
+        operation, requester = operation_of(entry.transaction), await self._reader(entry)
         if requester is None:  # No node would accept the reader's key. The access details still say who it was.
             requester = _requester(self.staff_keys.of("", GATEWAY), operation)
         request = Request(operation, frozenset(), is_shown, await self._statement(operation))
         await self._keep(entry.transaction, requester, request, report_id(entry.transaction))
 
     async def repeat_denial(self, entry: JournalEntry) -> None:
-        """Journal a refused request again, unless nobody can sign in the reader's name."""
-        operation, named = operation_of(entry.transaction), await self._named(entry)
-        requester = None if named is None else await self._reader(entry, named)
-        if requester is not None:
-            request = Request(operation, frozenset(), False, await self._statement(operation))
-            await self._keep(entry.transaction, requester, request, operation.access_id)
+        """Journal a refused request again, or warn that it is given up because no node would accept the reader's key.
+
+        The gateway does not sign it in its own name, because the chain might allow the gateway what it denies a reader.
+        """
+        operation, requester = operation_of(entry.transaction), await self._reader(entry)
+        if requester is None:
+            _log.warning("denials_not_logged", requests=1)
+            return
+        request = Request(operation, frozenset(), False, await self._statement(operation))
+        await self._keep(entry.transaction, requester, request, operation.access_id)
 
     async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
@@ -68,11 +75,11 @@ class LateReports:
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
         await self.decisions.journal(requester, request, body.nonce if is_free else None)
 
-    async def _named(self, entry: JournalEntry) -> JournalledReader | None:
-        return entry.reader or await self._registered_reader(entry.transaction.body.sender)
-
-    async def _reader(self, entry: JournalEntry, named: JournalledReader) -> Requester | None:
-        """Return the original reader, registering them if the outage prevented it, or None if that is impossible."""
+    async def _reader(self, entry: JournalEntry) -> Requester | None:
+        """Return the original reader, registering them if the outage prevented it, or None if they cannot send."""
+        named = entry.reader or await self._registered_reader(entry.transaction.body.sender)
+        if named is None or await self._is_suspended(named):
+            return None
         caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
         reader, keys = await self._roles(caller), self.staff_keys.of(named.issuer, named.subject)
         if reader is None and await self._standing(keys) is Code.E_UNKNOWN_ACTOR:
