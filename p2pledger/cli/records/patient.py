@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.service.patient_desk import PatientDesk
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.consent.proxies import DeceasedMark
+    from p2pledger.health.vocabulary import Capacity
 
 _PATIENT = click.argument("who", metavar="PATIENT")
 _DOCUMENT = click.option(
@@ -87,6 +88,13 @@ def _described(form: "Consent", now_ms: int) -> str:
 )
 @click.option("--purpose", "purposes", multiple=True, required=True, help="Such as treatment. Can be repeated.")
 @click.option("--sensitive", is_flag=True, help="The form also covers records with sensitivity labels.")
+@click.option(
+    "--signed-by",
+    type=click.Choice(("patient", "proxy", "guardian")),
+    default="patient",
+    show_default=True,
+    help="Who signed the form. A parent or an attorney is a proxy.",
+)
 @_UNTIL
 @_DOCUMENT
 @clerk_options
@@ -98,11 +106,12 @@ def consent(
     actor: str | None,
     purposes: tuple[str, ...],
     sensitive: bool,
+    signed_by: "Capacity",
     until_ms: int | None,
     target: Path | None,
     **form_options: Any,
 ) -> None:
-    """Record a consent that a patient has signed on paper.
+    """Record a consent that a patient or their proxy has signed on paper.
 
     The patient's log shows that the hospital recorded it, and which clerk did. It opens records to other organisations
     only if the consortium has voted for that.
@@ -127,7 +136,16 @@ def consent(
     async def work(desk: "PatientDesk") -> None:
         grantor, start_ms = RepresentedPatient(pid, own), await desk.start_ms()
         terms, card = grant_consent(
-            grantor, reader, (), named, start_ms, end_ms, kind=kind, scope=scope, evidence=form.document
+            grantor,
+            reader,
+            (),
+            named,
+            start_ms,
+            end_ms,
+            kind=kind,
+            scope=scope,
+            capacity=signed_by,
+            evidence=form.document,
         )
         await desk.record(terms, form, card)
         if target is not None:

@@ -44,6 +44,10 @@ from p2pledger.wallet.keyring import Custodian, PersonKeys
 UPGRADE = "protocol version 3; 'p2pledger chain upgrade status' shows what the upgrade needs"
 _DAY_MS = 86_400_000
 _NOT_STAFF = "the clerk must be registered at this organisation, not suspended, and have a valid credential"
+_NARROWED = (
+    "this consent opens no sensitive records, because a past or present proxy who may not see them could have signed "
+    "it. That takes the patient's own consent, or one that a proxy without this limit signs with their own key"
+)
 _ADVICE = {
     Code.E_NOT_OWNER: "this patient has her own key, so only she can grant or revoke consents, in the portal or wallet",
     Code.E_UNKNOWN_ACTOR: _NOT_STAFF,
@@ -111,10 +115,12 @@ class PatientDesk:
             await Cards(self.tables, lambda: self.ledger).keep(card.dump())
 
     async def warnings_about(self, terms: ConsentGrant) -> list[str]:
-        """Tell the clerk about each objection or other restriction that a paper consent does not override."""
+        """Tell the clerk about each restriction that a paper consent does not override, and if it was narrowed."""
         held = await patient_consents(self.ledger, terms.pid)
         found = {one.id: one for one in denials_of(held) if _limits(one, terms)}
-        return [_warning(one) for one in found.values()]
+        stored = (one.terms for one in held.consents if one.terms.consent_id == terms.consent_id)
+        is_narrowed = any(one.labels != terms.labels for one in stored)
+        return [*map(_warning, found.values()), *([_NARROWED] if is_narrowed else [])]
 
     async def withdraw(self, pid: bytes, consent_id: bytes, reason: RevokeReason, form: PaperForm) -> None:
         """Record that a patient's paper consent or objection has ended."""
