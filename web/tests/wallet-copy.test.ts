@@ -53,3 +53,12 @@ test('links for carers come back whole, and only on their own ledger', () => {
     expect(() => readCareLink(chain, content.slice(0, -2))).toThrow(WrongLink)
   }
 })
+
+test('a link for carers of format 1 keeps opening', () => {
+  const places = [{ organisation: hospital, pid: hospital }]
+  const terms = { powers: ['read', 'consent'], isLimited: true, days: 365 }
+  const recorded =
+    'lKZpbnZpdGWWpFpvw6uRksQQAgICAgICAgICAgICAgICAsQQAgICAgICAgICAgICAgICAsQQAgICAgICAgICAgICAgICApKkcmVhZKdjb25zZW50' +
+    'w80BbcQEIsKqDwE'
+  expect(readCareLink(key, recorded)).toEqual({ kind: 'invite', id: hospital, name: 'Zoë', places, terms })
+})

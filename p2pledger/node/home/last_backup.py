@@ -25,6 +25,8 @@ class LastBackup(msgspec.Struct, frozen=True):
     """The result of `key_hashes` for the backup."""
     problems: tuple[str, ...] = ()
     """Why the backup was incomplete when it was made."""
+    format: Literal[1] = 1
+    """A file with another number cannot be read, and the next backup replaces it."""
 
 
 def key_hashes(root: Path) -> dict[str, str]:

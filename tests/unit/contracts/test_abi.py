@@ -62,6 +62,7 @@ def abi(tmp_path):
 
 def test_json_has_all_that_a_call_and_a_read_need(abi):
     found, data = json.loads(abi("json")), translate(SOURCE)
+    assert found["format"] == "p2pledger/abi/1"
     assert (found["name"], found["program"]) == ("orders", program_hash(data).hex())
     assert found["actions"]["order"] == {
         "steps": check(data).actions["order"].steps,

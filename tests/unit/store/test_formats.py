@@ -108,7 +108,19 @@ def test_an_upgrade_that_is_killed_before_its_commit_changes_nothing(tmp_path, r
 def test_a_recorded_store_of_format_1_keeps_its_meaning(tmp_path, clock):
     with closing(sqlite3.connect(tmp_path / "own.db")) as file:
         file.executescript(Path(__file__).with_name("format_1.sql").read_text())
-    store = Store(Location(tmp_path / "own.db"), KEYS, clock)
+    assert_recorded_rows(Store(Location(tmp_path / "own.db"), KEYS, clock), clock)
+
+
+@pytest.mark.system
+def test_a_recorded_schema_of_format_1_keeps_its_meaning(postgres, tmp_path, clock):
+    location = Location(tmp_path / "own.db", postgres.new_schema("recorded"))
+    postgres.sql("SET ROLE recorded;" + Path(__file__).with_name("format_1_postgres.sql").read_text())
+    assert admin.upgrade(location) == (1, FORMAT)
+    assert differences(location) == []
+    assert_recorded_rows(Store(location, KEYS, clock), clock)
+
+
+def assert_recorded_rows(store, clock):
     assert (store.get("cards", b"ann"), store.get("sessions", b"ben")) == (b"card", b"session")
     clock.now_s += 60
     with store.reading() as rows:
