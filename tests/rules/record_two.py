@@ -3,7 +3,7 @@
     git worktree add ../released 16bba46
     cd ../released && python -m tests.rules.record_two
 
-Version 2 is closed, so `test_recordings.py` rejects any other `two.xz`. `record_three.py` uses its recorder.
+Version 2 is closed, so `test_recordings.py` rejects any other `two.xz`. Later versions use its recorder.
 
 The contracts' tests run as in `record.py`, but each of their chains starts with version 2. A test that expects the
 behaviour of version 1 fails, and its chain is used all the same. A chain is kept if it takes a path through the code
@@ -44,7 +44,7 @@ WHOLE = (
 
 
 class Recorder:
-    """Makes each `Ledger` of the health layer begin with `first_rules`, and keeps the blocks that it commits."""
+    """Makes each `Ledger` of the health layer begin with `first_rules` at least, and keeps its blocks."""
 
     def __init__(self, first_rules: int = 2, whole_tests: tuple[str, ...] = WHOLE) -> None:
         self.chains: dict[shared.Ledger, Chain] = {}
@@ -58,14 +58,12 @@ class Recorder:
         found, begin, execute = shared.founding_of, shared.Ledger.__init__, shared.execute_block
 
         def founds(names: Any, parameters: Any = None, rules: int = 1, kinds: Any = None) -> Any:
-            return found(names, parameters, self.first_rules, kinds)
+            return found(names, parameters, max(rules, self.first_rules), kinds)
 
         def begins(ledger: shared.Ledger, application: Any, founding: Any) -> None:
             if application in RULES.values():
                 application = RULES[founding.genesis.version]
-                self.chains[ledger] = Chain(encode(founding.signed), [], b"")
-                if os.environ.get("PYTEST_CURRENT_TEST", "").split("::")[0].endswith(self._whole_tests):
-                    self.whole.append(self.chains[ledger])
+                self.begin(ledger, Chain(encode(founding.signed), [], b""))
             begin(ledger, application, founding)
 
         def executes(application: Any, chain: Any, header: Any, batches: Any, state: Any, opening: Any = None) -> Any:
@@ -80,6 +78,12 @@ class Recorder:
         from tests.unit.execution import members
 
         members.execute_block, members.Members.enter = executes, self._keeping(members.Members.enter)
+
+    def begin(self, ledger: shared.Ledger, chain: Chain) -> None:
+        """Add a ledger's further blocks to this chain."""
+        self.chains[ledger] = chain
+        if os.environ.get("PYTEST_CURRENT_TEST", "").split("::")[0].endswith(self._whole_tests):
+            self.whole.append(chain)
 
     def _keeping(self, commit: Callable[..., Any]) -> Callable[..., Any]:
         def commits(ledger: shared.Ledger, *transactions: bytes) -> Any:

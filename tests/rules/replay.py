@@ -24,12 +24,12 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, Millis
-from p2pledger.rules import one, three, two
+from p2pledger.rules import four, one, three, two
 from p2pledger.state import tree
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 
-RULES: Rulebook = {1: one.RULES, 2: two.RULES, 3: three.RULES}
+RULES: Rulebook = {1: one.RULES, 2: two.RULES, 3: three.RULES, 4: four.RULES}
 """Not `rules.KNOWN`: other tests put rules with shorter periods there."""
 
 
@@ -82,6 +82,12 @@ def replay(chain: Chain, state: Overlay) -> Iterator[tuple[Block, Header, list[T
 def _charter(adopted: bytes, boundary: bytes) -> EpochConfig:
     size = limits.STATE_VALUE_BYTES_MAX
     return decode(NextEpochConfig, adopted, size).after(decode(Header, boundary, size))
+
+
+def versions_of(chain: Chain) -> set[int]:
+    """Return the protocol versions of a chain's epochs."""
+    later = (_charter(*block.opening).rules for block in chain.blocks if block.opening)
+    return {parse_genesis(chain.genesis).genesis.version, *later}
 
 
 def state_root(state: Overlay) -> bytes:

@@ -102,9 +102,37 @@ RULES_3 = {
     "health.policies.conditions.SETTING_MAX": 2_147_483_647,
     "health.policies.judge.CONDITIONS_MAX": 4,
 }
+RULES_4 = {
+    "contracts.limits.CODE_STEPS": 24,
+    "contracts.limits.ENTRY_BYTES_MAX": 188,
+    "contracts.limits.FIT_STEPS": 8,
+    "contracts.limits.FOREIGN_STEPS": 200,
+    "contracts.limits.FOREIGN_TABLES_MAX": 16,
+    "contracts.limits.HASH_STEPS": 40,
+    "contracts.limits.INDEXES_MAX": 8,
+    "contracts.limits.NODE_STEPS": 50,
+    "contracts.limits.PART_STEPS": 8,
+    "contracts.limits.PUBLIC_ROW_BYTES_MAX": 4_096,
+    "contracts.trie.CHILDREN_MAX": 256,
+    "contracts.trie.WRITES_MAX": 3,
+    "contracts.values.CODE_MAX": 20,
+    "contracts.values.CODE_PATTERN": (
+        r"^(?=(?:[A-Z0-9][A-Z0-9.-]{0,19}|[a-z0-9][a-z0-9.-]{0,19})(?!\n)$)"
+        r"(?!(?:[0-9.-]*[A-Za-z]){7})"
+        r"(?!(?:[0-9]{4}[.-][0-9]{2}[.-][0-9]{2}|[0-9]{2}[.-][0-9]{2}[.-][0-9]{4}|[0-9]{3}-[0-9]{2}-[0-9]{4})$)"
+        r"(?:.{1,2}|[A-Za-z.-]*[0-9].*)$"
+    ),
+    "health.consent.proxy_rules.AGE_MAX": 30,
+    "health.consent.restrictions.PARTS_MAX": 16,
+    "health.consent.restrictions.READERS_MAX": 16,
+    "health.consent.rule.CONDITIONS_MAX": 4,
+    "health.deployed.readers.GRANTS_MAX": 1_024,
+    "health.threshold_key.holder_rules.PROOF_VALID_MS": 600_000,
+}
 
 
 def test_no_limit_of_released_rules_has_changed() -> None:
     """Nodes with another one would accept another block, or come to another receipt."""
     assert {name: getattr(limits, name) for name in RULES_1} == RULES_1
-    assert {path: resolve_name(f"p2pledger.{path}") for path in RULES_2 | RULES_3} == RULES_2 | RULES_3
+    later = RULES_2 | RULES_3 | RULES_4
+    assert {path: resolve_name(f"p2pledger.{path}") for path in later} == later
