@@ -126,6 +126,7 @@ RULES_4 = {
     "health.consent.restrictions.PARTS_MAX": 16,
     "health.consent.restrictions.READERS_MAX": 16,
     "health.consent.rule.CONDITIONS_MAX": 4,
+    "health.consent.signers.SIGNED_MAX": 3_584,
     "health.deployed.readers.GRANTS_MAX": 1_024,
     "health.threshold_key.holder_rules.PROOF_VALID_MS": 600_000,
 }

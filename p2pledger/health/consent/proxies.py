@@ -38,7 +38,7 @@ class ProxyGrant(Record, frozen=True, tag=22):
     - E_SUSPENDED, E_DECEASED, E_FROZEN: the patient is the sender, and is suspended, dead or frozen.
     - E_CONSENT_INCOMPLETE: the period is empty or over, the evidence is missing, or the proxy is the patient.
     - E_DUP: this identity is already the patient's proxy.
-    - E_QUOTA: the patient has too many proxies.
+    - E_QUOTA: the patient has too many proxies, or a former proxy may have signed over `signers.SIGNED_MAX` consents.
     """
 
     pid: Bytes16

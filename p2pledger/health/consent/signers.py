@@ -15,8 +15,12 @@ from p2pledger.health.consent.proxy_limits import identities_of, is_limited, pro
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.state.view import StateView, Writes
+
+SIGNED_MAX = 3_584
+"""The most consents that a proxy may have signed and still be appointed anew. Their ids must fit into a state value."""
 
 
 def signers_of(consent: Consent, state: StateView) -> list[Proxy]:
@@ -76,6 +80,8 @@ def appointment_writes(pid: bytes, did: bytes, time_ms: int, state: StateView) -
             signed += _signed_by([earlier], identity, state)
             if earlier in limited:
                 writes |= narrowing_writes(identity, _signed_by(limited, identity, state), state)
+    if len(signed) > SIGNED_MAX:
+        raise Refused(Code.E_QUOTA)
     return {**writes, state_keys.signed_before(pid, did): encode(signed)}
 
 

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from p2pledger.client.patients import decode_consent_state
 from p2pledger.health import state_keys
+from p2pledger.health.consent import signers
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.proxies import DeceasedMark, ProxyRevoke
@@ -181,3 +182,13 @@ def test_the_chain_and_its_readers_agree_on_a_narrowed_consent_of_a_merged_ident
     assert (predicted.code, predicted.consent_id) == (decided.decision, decided.consent_id) == expected
     assert family.submit(ANN_KEY, PermissionGrant(family.terms("later"), (id16("listing"),))) == OK
     assert family.code(labels=PSY) == OK
+
+
+@pytest.mark.parametrize(("count", "expected"), [(3_584, OK), (3_585, Code.E_QUOTA)])
+def test_a_new_appointment_is_refused_before_what_the_proxy_may_have_signed_outgrows_the_state(
+    count, expected, monkeypatch
+):
+    family = signed("ordinary")
+    resign(family)
+    monkeypatch.setattr(signers, "_signed_by", lambda *_: [number.to_bytes(16) for number in range(count)])
+    assert family.limit(sensitive="default", pid=TWIN).appoint("mother", "attorney", TWIN) == expected
