@@ -37,9 +37,14 @@ def records() -> Iterator[Resource]:
             } | elements
 
 
+def letter() -> Resource:
+    """Return the file of the first document."""
+    return {"resourceType": "Binary", "id": "letter", "contentType": "text/plain", "data": "RGVhciBjb2xsZWFndWU="}
+
+
 def upstream_only() -> Iterator[Resource]:
     """Yield what a vault does not serve, or serves as part of a chart: attachments, provenance, the directory."""
-    yield {"resourceType": "Binary", "id": "letter", "contentType": "text/plain", "data": "RGVhciBjb2xsZWFndWU="}
+    yield letter()
     for number, (place, city) in enumerate((("Harbour", "Malmö"), ("Orchard", "Lund"))):
         address = {"city": city, "postalCode": f"2{number}000"}
         yield {"resourceType": "Organization", "id": f"clinic-{number}", "name": place, "address": [address]}

@@ -110,6 +110,6 @@ async def overlay_gateway(folder: Path, upstream: str) -> AsyncIterator[Server]:
 async def vault_gateway(folder: Path) -> AsyncIterator[Server]:
     """Yield a gateway in vault mode, whose vault holds the chart and nothing else."""
     async with vault_place(folder, sample=False) as place:
-        await place.take(chart.patient(), *chart.records())
+        await place.take(chart.patient(), *chart.records(), chart.letter())
         place.hospital.ward.chain.tick()
         yield Server(place.http, place.url, place.issuer.token("dr-weber", "user/*.cruds", for_s=3_600))

@@ -37,6 +37,7 @@ COMBINED = (
     "Specimen?patient=ann&type=c1&_revinclude=ServiceRequest:specimen",
     "Patient?_id=ann",
     "Patient/ann",
+    "Binary/letter",
     "Observation/unknown",
 )
 OVERLAY_ONLY = (
@@ -48,7 +49,6 @@ OVERLAY_ONLY = (
     "Observation?patient=ann&_lastUpdated=lt2001-01-01",
     "Observation/ann-observation-0/_history/1",
     "Patient?_has:Observation:patient:_id=ann-observation-0",
-    "Binary/letter",
     "Provenance/of-ann",
     "Organization?name=Harbour",
     "Location?address-city=Lund",
@@ -101,14 +101,14 @@ async def compare(hapi: Server, gateway: Server, paths: Iterable[str]) -> None:
     assert {len(one) for one in expected.values() if isinstance(one, list)} >= {1, 2}, "filters must have an effect"
     found = {path: await gateway.get(path) for path in expected}
     different = [path for path in expected if found[path] != expected[path]]
-    assert not different, "\n".join(f"{path}: {found[path]!s:.300}, not {expected[path]!s:.300}" for path in different)
+    assert {path: found[path] for path in different} == {path: expected[path] for path in different}
 
 
 async def test_reads_and_searches_find_what_hapi_finds(hapi: Server, gateway: Server) -> None:
     await compare(hapi, gateway, requests())
 
 
-async def test_the_overlay_also_finds_names_attachments_and_provenance(hapi: Server, overlay: Server) -> None:
+async def test_the_overlay_also_finds_names_and_provenance(hapi: Server, overlay: Server) -> None:
     await compare(hapi, overlay, OVERLAY_ONLY)
 
 
@@ -128,7 +128,7 @@ async def test_what_is_not_supported_is_refused(gateway: Server) -> None:
 
 
 async def test_a_vault_refuses_what_only_an_upstream_server_can_answer(vault: Server) -> None:
-    for path in (*OVERLAY_ONLY[:2], "Observation?patient=ann&value-quantity=gt50", "Binary/letter"):
+    for path in (*OVERLAY_ONLY[:2], "Observation?patient=ann&value-quantity=gt50"):
         assert await vault.get(path) in (400, 404), path
 
 
