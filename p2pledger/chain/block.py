@@ -27,7 +27,7 @@ from p2pledger.primitives.ids import (
 
 PROTOCOL_VERSION = 4
 """The newest protocol version that this release supports. The demo and the simulator use it."""
-FINAL_VERSION = 3
+FINAL_VERSION = 4
 """The newest protocol version that will never change. A new chain starts with it unless its founders choose another."""
 
 

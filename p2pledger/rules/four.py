@@ -1,6 +1,6 @@
 """Protocol version 4: version 3 with the contracts that are added or replaced here.
 
-This version is still open: its operations may change until a release closes it.
+This version is final. `tests/rules` replays its recorded chains, and any change belongs in the next version.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

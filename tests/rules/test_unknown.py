@@ -52,7 +52,5 @@ def test_one_liar_adopts_no_rules() -> None:
     assert adopted({one: 9, two: 3, three: 2, four: 3}, validators) == 3
 
 
-@pytest.mark.parametrize(("final", "expected"), [(3, [3, 3, 3, 4]), (4, [3, 3, 4, 4])])
-def test_a_recovery_skips_no_migration_and_adopts_no_open_version(monkeypatch, final, expected) -> None:
-    monkeypatch.setattr(new_chain, "FINAL_VERSION", final)
-    assert [new_chain.recovery_version(old) for old in (1, 2, 3, 4)] == expected
+def test_a_recovery_chooses_the_version_that_release_0_3_0_does_and_keeps_a_newer_one() -> None:
+    assert [new_chain.recovery_version(old) for old in (1, 2, 3, 4)] == [3, 3, 3, 4]

@@ -10,8 +10,8 @@ RULES = click.option(
     type=click.IntRange(1, PROTOCOL_VERSION),
     default=FINAL_VERSION,
     show_default=True,
-    help="The protocol version that the chain starts with. Nodes and clients of release 0.1.0 need version 1, and "
-    "those of 0.2.0 at most version 2. Version 4 may still change before it is released.",
+    help="The protocol version that the chain starts with. Nodes and clients of release 0.1.0 need version 1, "
+    "those of 0.2.0 at most version 2, and nodes of 0.3.0 at most version 3.",
 )
 
 

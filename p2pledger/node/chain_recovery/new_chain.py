@@ -12,7 +12,6 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
-from p2pledger.chain.block import FINAL_VERSION
 from p2pledger.chain.continuation import Continuation, NextApplicationGenesis, NextGenesis, SignedNextGenesis, TipProof
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import SignedCard, VerifiedGenesis, check_card, sign_card
@@ -46,7 +45,7 @@ from p2pledger.storage.files import sync_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.sign_floor import SignFloor
 
-_FIRST_UNSKIPPED_VERSION = 3
+_OLDEST_VERSION = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,10 +126,10 @@ def prepare(
 def recovery_version(old: int) -> int:
     """Return the protocol version of a chain that continues one of version `old`.
 
-    A recovery never adopts a version that is still open. Nor does it skip version 3 or a later one, because a version's
-    opening writes convert the state of its predecessor only.
+    Every release must choose alike, so that members on different releases can recover a chain together. Adopting a
+    newer version than 3 is therefore left to the members' vote.
     """
-    return max(old, min(FINAL_VERSION, max(old + 1, _FIRST_UNSKIPPED_VERSION)))
+    return max(old, _OLDEST_VERSION)
 
 
 def _check_claims(claims: Mapping[str, Certificate], charters: EpochConfigs) -> None:

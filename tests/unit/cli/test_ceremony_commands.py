@@ -186,7 +186,7 @@ def test_consortium_create_says_that_it_is_for_demonstrations(capsys, tmp_path):
     assert "DEMO ONLY" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("flags", "rules"), [((), 3), (("--rules", "1"), 1)])
+@pytest.mark.parametrize(("flags", "rules"), [((), 4), (("--rules", "1"), 1)])
 def test_a_new_chain_has_the_newest_rules_unless_its_founders_say_otherwise(run, tmp_path, flags, rules):
     """Both ways to found one; who is to sign sees the number."""
     folder, unsigned = tmp_path / "net", tmp_path / "unsigned"
