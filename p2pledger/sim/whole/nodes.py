@@ -8,6 +8,7 @@ prove every log. Then all machines lose power, and their disks must still hold e
 `p2pledger sim replay S --layer node --nodes N` replays one seed.
 """
 
+import gc
 import hashlib
 import shlex
 import shutil
@@ -150,6 +151,7 @@ class Nodes:
 
     def simulate(self, service: Service | None = None) -> WholeResult:
         """Perform the run with all its checks. Raises InvariantBroken."""
+        gc.collect()  # The collector is off during runs, so by itself it would hardly ever free an earlier run's disks.
         with _as_violation(), _counted_logs(self):
             virtual_s = determinism.run(self.seed, partial(self.run, service))
             heights = self.audit()
