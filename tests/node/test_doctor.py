@@ -18,6 +18,9 @@ async def test_a_process_that_stands_still_is_named_from_afar_and_at_home(consor
     await cluster.start()
     await cluster.wait_ready()
     here, there = cluster.names[0], cluster.names[3]
+    with trio.fail_after(120):  # A quorum is ready before every link is up.
+        while [row["answers"] for row in (await diagnosis(cluster.homes[here]))["members"]] != [True] * 4:
+            pass
     frozen = cluster.member(there).process
     frozen.send_signal(signal.SIGSTOP)
     os.waitpid(frozen.pid, os.WUNTRACED)
