@@ -20,14 +20,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := applications simulate-all mutants model-short model test-pages privacy gateway-faults two-machines guides gateway-peers renewals orders observers long-processes first-step released-programs \
+EXTENDED := applications simulate-all mutants model-short model test-pages privacy gateway-faults two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -219,6 +219,9 @@ bench-cometbft: $(VENV)/.dev  ## the CometBFT baseline of the benchmark builds a
 first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol version 2 under load, while one stays behind
 	released=$$(mktemp -d) && trap "rm -rf $$released" EXIT && git archive 199cfdd p2pledger | tar -x -C $$released && \
 	RELEASED=$$released $(PY) -m pytest -q tests/node/test_first_step.py
+
+rolling-upgrade: $(VENV)/.dev  ## upgrade a consortium of the previous release under load, and run examples/ against it; needs the Git history
+	$(PYTEST) --group upgrade
 
 released-programs: $(VENV)/.dev  ## the programs of releases 0.2.0 and 0.3.0 against today's nodes; needs the Git history
 	$(PYTEST) $(BY_FILE) --group releases

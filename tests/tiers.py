@@ -37,6 +37,7 @@ GROUPS = {
     "remote": 0,
     "renewals": 0,
     "two-machines": 0,
+    "upgrade": 0,
 }
 """The groups of the extended tier, each with its number of slices.
 
