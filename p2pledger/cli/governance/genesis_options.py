@@ -11,7 +11,7 @@ RULES = click.option(
     default=FINAL_VERSION,
     show_default=True,
     help="The protocol version that the chain starts with. Nodes and clients of release 0.1.0 need version 1, "
-    "those of 0.2.0 at most version 2, and nodes of 0.3.0 at most version 3.",
+    "those of 0.2.0 at most version 2, and those of 0.3.0 at most version 3.",
 )
 
 
