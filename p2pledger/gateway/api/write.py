@@ -128,11 +128,7 @@ class WriteRoutes:
         if not can_echo and query.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
             with suppress(RequestError, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
-                return reply.representation(
-                    await self.reads.read_back(
-                        replace(query, chart=stored.chart), (kind, stored.identifier), stored.tag
-                    )
-                )
+                return reply.representation(await self.reads.read_back(query, kind, stored))
         return reply.echo(sent) if can_echo else reply.minimal()
 
     async def transact(self, request: Request) -> HttpReply:

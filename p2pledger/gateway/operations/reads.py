@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from p2pledger.gateway.disclosure import gate
@@ -26,8 +26,7 @@ from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.gateway.writes.changed_record import read_changed
-from p2pledger.gateway.writes.stored import RecordWriter
+from p2pledger.gateway.writes.stored import ETAG, RecordWriter, Stored
 from p2pledger.http.errors import RequestError
 
 
@@ -53,9 +52,13 @@ class Reads:
         page = await self.records.read(query, *path)
         return await gate.release(query, LogEntry("vread" if "_history" in path else "read"), page)
 
-    async def read_back(self, query: RecordQuery, name: tuple[str, str], tag: str | None) -> Released:
-        """Read the record with this type and id that was just stored under this ETag."""
-        return await gate.release(query, LogEntry("read"), await read_changed(self.records, query, name, tag))
+    async def read_back(self, query: RecordQuery, kind: str, stored: Stored) -> Released:
+        """Read the record that was just stored. In a vault's chart, only its version tells it from one with its id."""
+        assert stored.identifier is not None
+        version = None if stored.chart is None else ETAG.fullmatch(stored.tag or "")
+        path = (kind, stored.identifier, *(() if version is None else ("_history", version[1])))
+        page = await self.records.read(replace(query, chart=stored.chart), *path)
+        return await gate.release(query, LogEntry("read"), page)
 
     async def pages(self, query: RecordQuery) -> SearchPages:
         """Return the builder of paged results for one request."""

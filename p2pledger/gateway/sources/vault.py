@@ -232,7 +232,10 @@ class VaultReader:
         different = different_records({stored[one.key]: one for one in visible}.values())
         if len(different) < 2:
             return
-        sources = [await source_server(requester, by_key[one.key]) for one in different if kind in PARTIES]
+        copies = [by_key[one.key] for one in different]
+        # Two custodians' servers can have the same address, such as localhost.
+        is_comparable = kind in PARTIES and all(one.custodian is copies[0].custodian for one in copies)
+        sources = [await source_server(requester, one) for one in copies if is_comparable]
         if not is_one_party(kind, identifier, sources):
             raise several_records(different, visible)
 

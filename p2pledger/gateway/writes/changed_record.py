@@ -1,4 +1,4 @@
-"""Read the record that a write changes. In a vault, only its version may tell it from another with the same id."""
+"""Read the record that a patch changes. In a vault, only its version may tell it from another with the same id."""
 
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.query import RecordQuery

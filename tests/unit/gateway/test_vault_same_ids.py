@@ -8,6 +8,8 @@ import pytest
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import chart_lists
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.hints import Hints
@@ -16,8 +18,9 @@ from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_links import VaultLinks
 from p2pledger.http.errors import RequestError
+from tests.unit.client.readers import CUSTODIAN
 from tests.unit.execution.ledger import id16
-from tests.unit.gateway.test_vault_ids import Links, about, add_member, chart_of, statuses, two_charts
+from tests.unit.gateway.test_vault_ids import BEN, Links, about, add_member, chart_of, statuses, two_charts
 from tests.unit.gateway.two_hospitals import entries
 from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
 from tests.unit.health.world import PID
@@ -92,6 +95,23 @@ async def test_a_patch_changes_the_record_whose_version_it_names(tmp_path):
         assert (await amend("Observation/1?patient=ann", **tag)).status_code == 412
 
 
+async def test_an_update_is_never_answered_with_the_other_record_that_has_its_id(tmp_path):
+    async with two_charts(tmp_path) as place:
+
+        async def update_second(kind, **meta):
+            _, record = entries(await place.ask("GET", f"{kind}?patient=ann&_id=1"))
+            record["meta"] |= meta
+            return await place.ask("PUT", f"{kind}/1", record, Prefer="return=representation")
+
+        await add_from_east(place)
+        tagged = await update_second("Encounter", tag=[{"code": "checked"}])
+        meta = tagged.json()["meta"]
+        assert (meta.get("tag"), f'W/"{meta["versionId"]}"') == ([{"code": "checked"}], tagged.headers["etag"])
+        label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "PSY"}
+        hidden = await update_second("Observation", security=[label])
+        assert (hidden.status_code, hidden.text) == (200, "")
+
+
 async def test_a_refusal_names_no_record_of_a_chart_that_is_only_guessed_and_no_hidden_file(tmp_path):
     async with two_charts(tmp_path) as place:
         await add_from_east(place)
@@ -118,6 +138,20 @@ async def test_copies_of_a_doctor_may_differ_but_those_of_a_drug_or_a_result_may
         for kind, _, identifier in (one.partition("/") for one in names):
             assert len(entries(await place.ask("GET", f"{kind}?patient=ann&_id={identifier}"), "match")) == 2
         assert await statuses(place, *(f"{one}?patient=ann" for one in names)) == [200, short, 409, 409]
+
+
+async def test_two_custodians_doctors_are_not_one_because_their_servers_have_the_same_address(tmp_path):
+    """Ben's chart stands for Ann's at a second custodian."""
+
+    def from_localhost(patient, server):
+        return chart_of(patient, server).replace(f"https://{server}.example".encode(), b"http://localhost:8080/fhir")
+
+    async with two_charts(tmp_path, chart=from_localhost) as place:
+        own, system = place.custodian, "urn:tal:patients"
+        PeopleTable(Tables(tmp_path / "office.db", CUSTODIAN)).enter({(system, "ann"): Person(own.organisation, BEN)})
+        other = CustodianClient(Links(own.links), own.address, own.organisation)
+        place.writing.records.vaults.append(VaultCustodian(other, "Tal", system))
+        assert len(advice(await place.ask("GET", "Practitioner/1?patient=ann"), r"/_history/\w+")) == 2
 
 
 async def test_the_same_prescription_is_one_record_even_if_only_one_vault_resolves_its_drug(tmp_path, monkeypatch):
