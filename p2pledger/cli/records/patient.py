@@ -29,6 +29,8 @@ _DOCUMENT = click.option(
     "--document", required=True, type=FILE, help="The scan of the signed form. Only its SHA-256 goes to the chain."
 )
 _UNTIL = click.option("--until", "until_ms", type=Instant(is_end=True), help="The last day. [default: no end]")
+_CAPACITIES: dict[str, "Capacity"] = {"patient": "patient", "parent": "proxy", "proxy": "proxy", "guardian": "guardian"}
+"""A parent has a choice of their own, because a parent's limit would not narrow a form recorded as a guardian's."""
 _DRAFT_MS = 23 * 3_600_000
 
 
@@ -90,10 +92,10 @@ def _described(form: "Consent", now_ms: int) -> str:
 @click.option("--sensitive", is_flag=True, help="The form also covers records with sensitivity labels.")
 @click.option(
     "--signed-by",
-    type=click.Choice(("patient", "proxy", "guardian")),
+    type=click.Choice(tuple(_CAPACITIES)),
     default="patient",
     show_default=True,
-    help="Who signed the form. A parent or an attorney is a proxy.",
+    help="Who signed the form. An attorney is a proxy. A guardian is a legal guardian other than a parent.",
 )
 @_UNTIL
 @_DOCUMENT
@@ -106,7 +108,7 @@ def consent(
     actor: str | None,
     purposes: tuple[str, ...],
     sensitive: bool,
-    signed_by: "Capacity",
+    signed_by: str,
     until_ms: int | None,
     target: Path | None,
     **form_options: Any,
@@ -144,7 +146,7 @@ def consent(
             end_ms,
             kind=kind,
             scope=scope,
-            capacity=signed_by,
+            capacity=_CAPACITIES[signed_by],
             evidence=form.document,
         )
         await desk.record(terms, form, card)

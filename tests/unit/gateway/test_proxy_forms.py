@@ -28,6 +28,7 @@ async def test_a_form_that_a_limited_parent_may_have_signed_is_narrowed_with_a_w
         for options, expected in (
             (["--sensitive"], ("patient", None, False)),
             (["--sensitive", "--signed-by", "proxy"], ("proxy", (), True)),
+            (["--sensitive", "--signed-by", "parent"], ("proxy", (), True)),
             (["--signed-by", "proxy"], ("proxy", (), False)),
         ):
             done = await hospital.directory("consent", "Patient/ann", "--purpose", "TREAT", *options, *hospital.form())
