@@ -92,7 +92,7 @@ class Client:
         self.sessions[self.timings.items[place].session].put(place)
 
     async def run(self) -> ClientReport:
-        """Connect, wait for the start time, send the load, and wait for the last replies."""
+        """Connect, wait for the start time, send the load, and wait for the last replies and proofs."""
         spent_s = 0.0
         async with trio.open_nursery() as nursery:
             for session in set(self.sessions.values()):
@@ -107,14 +107,31 @@ class Client:
             before_s = self._cpu_s()
             nursery.start_soon(self._show_progress)
             await (self._send_when_due() if self.plan.is_open else self._keep_full())
-            with trio.move_on_after(self.plan.drain_s):
-                while self.in_flight:
-                    self._idle = trio.Event()
-                    await self._idle.wait()
+            await self.drain()
             spent_s = self._cpu_s() - before_s
             nursery.cancel_scope.cancel()
         lateness = quantile(sorted(self.lateness), 0.99) if self.lateness else 0.0
-        return ClientReport(spent_s, lateness, self.ran_dry_s)
+        return ClientReport(spent_s, lateness, self.ran_dry_s, missing_proofs=self.missing_proofs)
+
+    async def drain(self) -> None:
+        """Wait at most `drain_s` for the last replies, and then for the proofs, which need a later block.
+
+        Stopping at the last reply would leave out the slowest proofs, and on a node with a backlog all of them.
+        """
+        with trio.move_on_after(self.plan.drain_s):
+            while self.in_flight:
+                self._idle = trio.Event()
+                await self._idle.wait()
+            for session in self._ledger_sessions():
+                await session.wait_for_proofs()
+
+    @property
+    def missing_proofs(self) -> int:
+        """The number of proofs that were requested and have not arrived."""
+        return sum(session.missing_proofs for session in self._ledger_sessions())
+
+    def _ledger_sessions(self) -> list[LedgerSession]:
+        return [session for session in self.sessions.values() if isinstance(session, LedgerSession)]
 
     def _cpu_s(self) -> float:
         adapters = {session for session in self.sessions.values() if isinstance(session, AdapterSession)}

@@ -51,7 +51,7 @@ def loop(seconds: float) -> tuple[int, float]:
     signature = key.sign(message)
     before = _cpu_s()
     count, ends = 0, time.monotonic() + seconds
-    while time.monotonic() < ends:
+    while not count or time.monotonic() < ends:  # A starved process may lose all its time before the first round.
         for _ in range(64):
             assert verify(key.public, message, signature)
         count += 64

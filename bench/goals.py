@@ -159,7 +159,9 @@ def _ten_operations(points: Points) -> float | None:
 def _latency_ms(load: float, what: str, is_proof: bool = False) -> Callable[[Points], float | None]:
     def figure(points: Points) -> float | None:
         point = at_load(points, load)
-        seen = None if point is None else point.proof_latency if is_proof else point.latency
+        if point is None or (is_proof and point.missing_proofs):  # Without the slowest proofs, it would be too low.
+            return None
+        seen = point.proof_latency if is_proof else point.latency
         return None if seen is None else 1000 * float(getattr(seen, what))
 
     return figure

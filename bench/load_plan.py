@@ -155,12 +155,14 @@ class ClientReport:
     """The summary that a load process prints about itself when it finishes."""
 
     cpu_s: float
-    """The CPU time of the process and its adapter, from the start of the load to the last reply."""
+    """The CPU time of the process and its adapter, from the start of the load to the last reply or proof."""
     lateness_p99_s: float
     """In an open loop, the p99 delay between a transaction's due time and its handover to the session."""
     ran_dry_s: float
     """In a closed loop, the time at which the signed transactions ran out, or NEVER."""
     fault: str = ""
+    missing_proofs: int = 0
+    """The number of requested proofs that had not arrived after `drain_s`."""
 
     def to_json(self) -> str:
         return json.dumps({"report": self.__dict__})

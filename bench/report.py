@@ -11,7 +11,7 @@ from bench.goals import judge_all
 from bench.plots import draw_all
 from bench.run import ENVIRONMENT, PATCH, Results, load_results
 from bench.simulation.costs import COSTS, SIMULATED, load_costs
-from bench.summary import PointResult, doubt_about
+from bench.summary import PointResult, doubts_about
 from p2pledger.sim.regions import SOURCE
 
 NO_MATPLOTLIB = (
@@ -61,7 +61,7 @@ def notes(results: Results) -> str:
     if dry:
         shorter = "so the window is shorter, and includes the warm-up if that used nearly all of them"
         parts.append(f"- ran out of signed transactions, {shorter}: {', '.join(dry)}")
-    parts += [f"- {tables.row_name(one, points)}: {doubt}" for one in points if (doubt := doubt_about(one))]
+    parts += [f"- {tables.row_name(one, points)}: {doubt}" for one in points for doubt in doubts_about(one)]
     failed = [(tables.row_name(one, points), one.fail_reasons) for one in points if one.fail_reasons]
     parts += [
         f"- failed at {name}: {', '.join(f'{n} {why}' for why, n in why_not.items())}" for name, why_not in failed

@@ -82,7 +82,7 @@ class Point(_Table, frozen=True):
     warm_up_s: NotNegative = 3.0
     duration_s: Positive = 10.0
     drain_s: NotNegative = 15.0
-    """How long the last transactions may take before they count as failed."""
+    """How long the last transactions may take before they count as failed, and their proofs as missing."""
     workload: Workload | None = None
     """The default is the stage's workload."""
     operations: Annotated[int, Meta(ge=1, le=64)] = 1

@@ -80,8 +80,10 @@ class LedgerSession:
         """The places of each request in this session that has not had its final reply."""
         self._request = 0
         self._proving: set[int] = set()
+        """Places whose proofs are wanted and have not been verified yet."""
         self._proofs: list[int] = []
         """Places whose proofs will be requested at the end of this turn."""
+        self._all_proven = trio.Event()
         self._retries: list[tuple[float, int]] = []
         self._has_retries = trio.Event()
         self._window: float = IN_FLIGHT_MAX
@@ -105,6 +107,17 @@ class LedgerSession:
     def is_backlogged(self) -> bool:
         """Whether a whole send window is queued, so that a new transaction could not be sent for a round trip."""
         return len(self._queue) >= self._window
+
+    @property
+    def missing_proofs(self) -> int:
+        """The number of proofs that were requested and have not arrived."""
+        return len(self._proving)
+
+    async def wait_for_proofs(self) -> None:
+        """Wait until every requested proof has been verified."""
+        while self._proving:
+            self._all_proven = trio.Event()
+            await self._all_proven.wait()
 
     # The session
 
@@ -290,6 +303,8 @@ class LedgerSession:
             self._anchors.append(anchor)
         self._timings.proven[place] = self._clock()
         self._proving.discard(place)
+        if not self._proving:
+            self._all_proven.set()
 
 
 class AdapterSession:

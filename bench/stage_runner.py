@@ -26,7 +26,7 @@ from bench.summary import (
     Window,
     client_figures,
     clients_us_per_tx,
-    doubt_about,
+    doubts_about,
     setup_fields,
     validator_figures,
     window_of,
@@ -181,6 +181,8 @@ class StageRunner:
             "client_lateness_p99_s": max(report.lateness_p99_s for report in loaded.reports),
             "clients_us_per_tx": clients_us_per_tx(loaded.reports, loaded.rows),
             "ran_dry": ran_dry,
+            "proofs": point.proofs,
+            "missing_proofs": sum(report.missing_proofs for report in loaded.reports),
             "executed_before": self._executed,
             **setup_fields(self.stage, self.n, point, planned),
             **client_figures(loaded.rows, window, point.loop == "open", operations),
@@ -193,7 +195,7 @@ class StageRunner:
         self._done[result.point] = result.throughput
         self._executed += sum(row.is_done for row in loaded.rows)
         self._show.step(f"  {result.name}: {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
-        if doubt := doubt_about(result):
+        for doubt in doubts_about(result):
             self._show.step(f"    note: {doubt}")
         return result
 
@@ -265,16 +267,18 @@ class StageRunner:
         self._executed += done
 
     async def _quiet_counters(self) -> list[Counters | None]:
-        """Return the counters once all running validators have the same height and have flushed their state, or time
-        out.
+        """Return the counters once all running validators have refreshed them, have the same height and have flushed
+        their state, or time out.
 
         The state is written every hundred blocks and when the chain goes idle. Waiting for that write charges its cost
         to the load that caused it.
         """
+        earlier = [await self._validators.counters(seat) for seat in range(self.n)]
         for _ in range(QUIET_TRIES):
             seen = await self._validators.all_counters()
             alive = [one for one in seen if one is not None]
-            if len({one.height for one in alive}) <= 1 and not any(one.unflushed for one in alive):
+            is_quiet = len({one.height for one in alive}) <= 1 and not any(one.unflushed for one in alive)
+            if is_quiet and not any(map(_is_stale, seen, earlier)):
                 break
         return seen
 
@@ -316,6 +320,15 @@ class StageRunner:
             for sample in samples:
                 line = {"at_s": round(sample.at - start, 3), "validators": sample.usages}
                 samples_file.write(msgspec.json.encode(line).decode() + "\n")
+
+
+def _is_stale(seen: Counters | None, earlier: Counters | None) -> bool:
+    """Tell whether a validator has not refreshed its counters since an earlier reading.
+
+    It counts executed transactions at once, but most other things only when its event loop gets to it. A starved
+    validator would thus seem to have executed a load without checking its signatures.
+    """
+    return seen is not None and earlier is not None and 0 < seen.engine_thread_s == earlier.engine_thread_s
 
 
 def _sampling(

@@ -156,6 +156,10 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     """The CPU time of all load processes and their adapters per transaction."""
     mean_in_flight: float | None = None
     """The mean number of transactions that had been sent and not answered. Sessions send fewer to a busy node."""
+    proofs: float = 0.0
+    """The share of transactions for which the clients requested a proof."""
+    missing_proofs: int = 0
+    """The number of requested proofs, including those of the warm-up, that had not arrived after `drain_s`."""
 
     @property
     def name(self) -> str:
@@ -182,6 +186,23 @@ def doubt_about(point: PointResult) -> str:
             "nodes replied `busy`, or `warm_up_s` is too short for the loop to fill"
         )
     return ""
+
+
+def doubt_about_proofs(point: PointResult) -> str:
+    """Return why a point's proof latency is missing or too low, or an empty string."""
+    if point.missing_proofs:
+        return (
+            f"{point.missing_proofs:,} of the requested proofs did not arrive, so the proof latency leaves out the "
+            "slowest; lengthen `drain_s`, or lower the load"
+        )
+    if point.proofs and point.succ and point.proof_latency is None:
+        return "no proof was requested for a transaction in the window; raise `proofs`, or lengthen `duration_s`"
+    return ""
+
+
+def doubts_about(point: PointResult) -> list[str]:
+    """Return all reasons to distrust a point's figures."""
+    return [doubt for doubt in (doubt_about(point), doubt_about_proofs(point)) if doubt]
 
 
 def latency_of(values: Sequence[float]) -> Latency | None:

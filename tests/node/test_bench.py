@@ -38,6 +38,7 @@ def test_a_run_measures_reports_and_leaves_nothing_behind(tmp_path: Path) -> Non
     peak, half, external = results.points
     assert all(one.succ > 0 and one.fail == 0 for one in results.points)
     assert half.load == 0.5 and half.proof_latency is not None and half.proof_latency.count > 0
+    assert (half.proofs, half.missing_proofs) == (0.2, 0)
     (validator,) = peak.validators
     assert validator is not None
     assert validator.checks_per_signature == 1.0

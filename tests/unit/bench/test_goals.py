@@ -54,6 +54,13 @@ def test_a_figure_without_a_gate_is_reported() -> None:
     assert "reported" in tables.plain(tables.goals(judge_all([point(loop="open", load=0.5)])))
 
 
+def test_a_proof_latency_that_lacks_the_slowest_proofs_is_not_measured() -> None:
+    whole = point(loop="open", load=0.5, proof_latency=latency_of([0.4]))
+    cut = changed(whole, missing_proofs=1)
+    assert [FIGURES["p99_half_proof_ms"]([one]) for one in (whole, cut)] == [400.0, None]
+    assert FIGURES["p50_half_ms"]([cut]) == 200.0
+
+
 def test_the_main_goals_follow_from_one_peak() -> None:
     """7,000 tx/s over a floor of 10,000; 20 us outside verification by a verify of 50 us."""
     only = [point()]

@@ -1,22 +1,24 @@
 """A session at a node that is busy: the load itself must not make transactions fail."""
 
 import time
+from types import SimpleNamespace
 
 import pytest
 import trio
 import trio.testing
 
+from bench import sessions
 from bench.client import Client
-from bench.load_plan import ClientPlan, PlanItem, SessionPlan, TimingLog
+from bench.load_plan import NEVER, ClientPlan, PlanItem, SessionPlan, TimingLog
 from bench.sessions import LedgerSession
 from p2pledger.execution.windows import EMPTY, WINDOW
-from p2pledger.health_wire.api import SubmitMany
+from p2pledger.health_wire.api import AwaitReceipt, ReceiptReply, SubmitMany
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code
 
-OUTCOMES = 62
+OUTCOMES, RECEIPT = 62, 32
 BLOCK_S = 0.01
 
 
@@ -61,6 +63,43 @@ async def test_what_found_a_node_busy_stays_in_the_window_of_nonces(busy, autoju
             nursery.cancel_scope.cancel()
     assert set(timings.code) == {Code.OK}
     assert {place + 1: tried for place, tried in enumerate(timings.retries) if tried} == busy
+
+
+async def slow_prover(stream: trio.abc.Stream, proof_s: float) -> None:
+    """Answer all transactions with one block, and then take `proof_s` for each proof."""
+    decoder = FrameDecoder(limits.CLIENT_FRAME_BYTES_MAX)
+    async for data in stream:
+        for body in decoder.feed(bytes(data)):
+            request = decode(SubmitMany | AwaitReceipt, body, limits.CLIENT_FRAME_BYTES_MAX)
+            if isinstance(request, SubmitMany):
+                receipts = [(place, ((0, 0, 0, int(Code.OK)), ())) for place in range(len(request.transactions))]
+                await stream.send_all(encode_frame(encode((OUTCOMES, request.id, receipts, [], True))))
+            else:
+                await trio.sleep(proof_s)
+                await stream.send_all(encode_frame(encode((RECEIPT, request.id))))
+
+
+@pytest.mark.parametrize(("proof_s", "proven", "ends_s"), [(1, [1, 2, 3], 3), (6, [6, 12, NEVER], 15)])
+async def test_a_client_waits_for_its_proofs_and_counts_those_that_are_too_late(
+    proof_s, proven, ends_s, autojump_clock, monkeypatch
+) -> None:
+    """All replies arrive before the first proof, as from a node that has a backlog."""
+    monkeypatch.setattr("bench.client.load_founding", lambda layout: None)
+    monkeypatch.setattr(Client, "now_s", lambda client: trio.current_time())
+    monkeypatch.setattr(sessions, "decode", lambda *_: ReceiptReply(0, None, SimpleNamespace(anchor=None)))
+    monkeypatch.setattr(sessions, "EpochConfigs", lambda founding: None)
+    monkeypatch.setattr(sessions, "check_receipt", lambda *_: None)
+    plan = ClientPlan(0, True, 1, 1.0, 15.0, 1.0, "", 1, sessions=(SessionPlan(0, bytes(32), ()),))
+    client = Client(plan, [PlanItem(place, 0, 0, bytes(32), place + 1, b"signed", 0.0) for place in range(3)])
+    ours, theirs = trio.testing.memory_stream_pair()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(slow_prover, theirs, proof_s)
+        nursery.start_soon(client.sessions[0].exchange, ours)
+        await client._send_when_due()
+        await client.drain()
+        nursery.cancel_scope.cancel()
+    assert (list(client.timings.proven), trio.current_time()) == (proven, ends_s)
+    assert client.missing_proofs == proven.count(NEVER)
 
 
 async def test_a_closed_loop_doubles_until_it_has_its_number_in_flight(autojump_clock) -> None:

@@ -5,8 +5,19 @@ import pytest
 from bench.baselines.released import with_our_window
 from bench.load_plan import NEVER, OPEN_CODE, ClientReport
 from bench.procfs import Usage
+from bench.report import notes
+from bench.run import Results
 from bench.scenario import Point
-from bench.summary import FaultNote, Window, client_figures, doubt_about, mean_phases, validator_figures, window_of
+from bench.summary import (
+    FaultNote,
+    Window,
+    client_figures,
+    doubt_about,
+    latency_of,
+    mean_phases,
+    validator_figures,
+    window_of,
+)
 from bench.validators import Counters, Sample, parse_counters
 from p2pledger.primitives.errors import Code
 from tests.unit.bench.points import point, row, validator
@@ -130,6 +141,19 @@ def test_a_window_that_shows_no_steady_state_is_pointed_out() -> None:
     assert "completed only 68 tx/s" in doubt_about(point(loop="open", send_rate=105.0, throughput=68.0))
     assert doubt_about(point(loop="open", send_rate=105.0, throughput=98.0)) == ""
     assert doubt_about(point(throughput=0.0, faults=[FaultNote(1.0, "crash 0")])) == ""
+
+
+def test_the_report_says_why_a_proof_latency_is_missing_or_too_low() -> None:
+    def noted(**changed: object) -> str:
+        return notes(Results("steady", "", [point(**changed)]))
+
+    measured = {"proofs": 0.05, "proof_latency": latency_of([0.2])}
+    assert noted() == noted(**measured) == ""
+    assert "no proof was requested" not in noted(proofs=0.05, succ=0), "raising the share would not help"
+    assert "no proof was requested" in noted(proofs=0.05)
+    assert "3 of the requested proofs did not arrive" in noted(**measured, missing_proofs=3)
+    overloaded = noted(proofs=0.05, missing_proofs=3, loop="open", throughput=68.0)
+    assert "completed only" in overloaded and "did not arrive" in overloaded
 
 
 def test_a_closed_loop_counts_the_wait_for_a_busy_session() -> None:
