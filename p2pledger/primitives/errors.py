@@ -192,8 +192,9 @@ class Code(IntEnum):
     )
     E_OBJECTION = (
         56,
-        "A restriction of the patient's covers this reader, or could cover a requested record. Ask for fewer records "
-        "and declare more about them, or ask the patient to lift the restriction or to set it aside.",
+        "A restriction of the patient's covers this reader, or could cover a requested record. If it covers only "
+        "part of the chart, ask for fewer records and declare more about them. Otherwise ask the patient to lift the "
+        "restriction or to set it aside.",
     )
     E_POLICY = (
         57,

@@ -12,7 +12,7 @@ from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
 from p2pledger.cli.consents.templates import explain_decision
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import Code, InvalidInput
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -27,8 +27,10 @@ if TYPE_CHECKING:
     from p2pledger.wallet.keyring import PersonKeys
 
 DENIED = 4
-_FIELD_SET_BY = {"--declare": "classes", "--name-records": "records"}
-"""For each option, the field of the access request that is empty without it."""
+_FIELDS_SET_BY = {"--declare": ("classes", "months", "authors", "encounters"), "--name-records": ("records",)}
+"""For each option, the fields of the access request that it fills."""
+_PREDICTION_S_MAX = 10.0
+"""How long to wait for a node to predict a decision, before sending the request instead."""
 FOLDER = click.Path(file_okay=False, path_type=Path)
 
 
@@ -401,42 +403,98 @@ def _obtain_access(connection: Connection, reader: "PersonKeys", **asked: "Any")
 
     Without a consent card, we cannot know which attributes the consent depends on. So if the request is denied as out
     of scope, ask once more and declare them all. No card shows the patient's restrictions, so do the same after those.
+    Every request is a line in the patient's log, so leave the second one out if we can tell that it would fail too.
     """
-    from p2pledger.cli.consents.signing import read_card
-
     operation, ticket = _request(connection, reader, **asked)
     code = _submit_request(connection, reader, operation, ticket)
-    unsaid = [flag for flag, said in _FIELD_SET_BY.items() if not getattr(operation, said)]
-    may_say_too_little = code == Code.E_OBJECTION or (code == Code.E_SCOPE and asked["card_file"] is None)
-    if may_say_too_little and unsaid and asked["slip_file"] is None:
-        more = _fuller_request(connection, reader, **asked)
-        if more is not None:
+    more = _fuller_request(connection, reader, **asked) if _may_say_too_little(code, asked["card_file"]) else None
+    unsaid = [] if more is None else _options_between(operation, more[0])
+    may_repeat = asked["slip_file"] is None and (code == Code.E_OBJECTION or asked["card_file"] is None)
+    if more is not None and unsaid and may_repeat:
+        if _predicted_code(connection, reader, more[0]) == code:
+            say(f"not asking again: the node predicts the same denial with {' and '.join(unsaid)}")
+        else:
             say(
                 "a consent may depend on details that this request did not declare; asking once more, with those "
-                "details"
+                f"details. To send only that request, use {' and '.join(unsaid)}"
             )
-            ticket = more[1]
-            code, unsaid = _submit_request(connection, reader, *more), []
+            code, ticket = _submit_request(connection, reader, *more), more[1]
+        unsaid = []
     if code == Code.OK:
         return ticket
-    says_enough = not unsaid or (asked["card_file"] is not None and read_card(asked["card_file"]).document is not None)
-    if code == Code.E_SCOPE and not says_enough:
-        say(
-            "if the consent covers these records, the request must declare more about them: try it with "
-            f"{' and '.join(unsaid)}"
-        )
-    elif code in (Code.E_SCOPE, Code.E_OBJECTION) and len(ticket.scope) > 1:
-        say("a consent may exclude some of these records, and then the whole request is denied: ask for fewer")
+    if advice := _advice(code, unsaid, len(ticket.scope)):
+        say(advice)
     raise click.exceptions.Exit(DENIED)
+
+
+def _may_say_too_little(code: int, card_file: Path | None) -> bool:
+    """Return whether a denial may be due to undeclared attributes. A card's document says which its consent needs."""
+    from p2pledger.cli.consents.signing import read_card
+
+    if code == Code.E_SCOPE:
+        return card_file is None or read_card(card_file).document is None
+    return code == Code.E_OBJECTION
+
+
+def _options_between(sent: "AccessRequest", fuller: "AccessRequest") -> list[str]:
+    """Return the options that would add what only the fuller request declares."""
+    return [
+        option
+        for option, fields in _FIELDS_SET_BY.items()
+        if any(getattr(sent, field) != getattr(fuller, field) for field in fields)
+    ]
+
+
+def _predicted_code(connection: Connection, reader: "PersonKeys", operation: "AccessRequest") -> int | None:
+    """Return the code that the chain would give this request, or None if we cannot find out without sending it.
+
+    Nodes predict decisions only for members, so this needs a home with the organisation's key. It must only ever take
+    the place of a request that follows a logged denial, or else a reader could probe restrictions without a trace.
+    """
+    import trio
+
+    from p2pledger.custodian.service.foresight import foresee
+    from p2pledger.primitives.ids import AccountKey
+
+    async def work(ledger: "LedgerClient") -> int | None:
+        with trio.move_on_after(_PREDICTION_S_MAX):
+            (predicted,) = await foresee(ledger, AccountKey(reader.signing.public), [operation])
+            return predicted.code
+        return None
+
+    with suppress(P2PLedgerError, OSError):  # The home may be another user's. Then the chain decides.
+        if connection.home().founding.chain == connection.founding().chain:
+            return connection.ask(connection.organisation().account, work)
+    return None
+
+
+def _advice(code: int, unsaid: list[str], records: int) -> str:
+    """Return what the reader can do about a denial, which does not say how much of the chart a restriction covers."""
+    options = " and ".join(unsaid)
+    if code == Code.E_SCOPE and unsaid:
+        return f"if the consent covers these records, the request must declare more about them: try it with {options}"
+    if code == Code.E_SCOPE and records > 1:
+        return "a consent may exclude some of these records, and then the whole request is denied: ask for fewer"
+    if code != Code.E_OBJECTION:
+        return ""
+    remedy = "ask the patient to lift the restriction or to set it aside"
+    if not unsaid and records == 1:
+        return f"the patient has restricted this access: {remedy}"
+    other_request = f"a request with {options}" if unsaid else "a request for fewer records"
+    return (
+        "the patient has restricted access to all or part of the chart; the denial does not say which. If it is part, "
+        f"{other_request} may be allowed; the patient's log shows every request. Otherwise {remedy}"
+    )
 
 
 def _fuller_request(
     connection: Connection, reader: "PersonKeys", **asked: "Any"
 ) -> "tuple[AccessRequest, Ticket] | None":
     """Return the request with as much declared as fits, or None. A long chart can have too many records or authors."""
+    declared = asked | {"is_declared": True, "slip_file": None}  # The statement is about the request that was sent.
     for names_records in (True, False):
         with suppress(InvalidInput):
-            return _request(connection, reader, **asked | {"is_declared": True, "name_records": names_records})
+            return _request(connection, reader, **declared | {"name_records": names_records})
     return None
 
 

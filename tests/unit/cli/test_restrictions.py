@@ -15,6 +15,7 @@ from p2pledger.health.consent import granting
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.rules import four, three
 from p2pledger.wallet import consent_client
@@ -28,6 +29,7 @@ pytestmark = pytest.mark.slow
 ALLERGY, VISIT, OTHER_VISIT, PSY = "a1" * 16, "b1" * 16, "b2" * 16, "c1" * 16
 HOSPITAL, TREAT = "Organization/city", purposes("TREAT")
 NUMBERS = count()
+DENIED = "DENIED(E_OBJECTION)"
 
 
 class Patient:
@@ -65,6 +67,17 @@ class Patient:
             assert "DENIED" in str(error)
             return False
         return True
+
+    def is_asked_for(self, visits, *options, expect=4):
+        """Have the doctor ask for one record of each of these visits, and return what he is told."""
+        kind = ("allergy", bytes(16), (bytes(16),), (), (bytes(16),))
+        entries = (IndexEntry(RecordRef(bytes(16), at), *kind, bytes.fromhex(v), 202401) for at, v in enumerate(visits))
+        index = ChartIndex(bytes.fromhex(self.pid), self.town.homes[0].card.organisation, tuple(entries))
+        words = ("--index", self.town.file("chart.index", index.dump()), "--all", "--purpose=TREAT", *options)
+        return run("record", "ask", *words, *self.town.as_person("physician"), expect=expect).stderr
+
+    def logged(self):
+        return [row["answer"].partition(":")[0] for row in self.gets("wallet", "log")]
 
     def in_force(self):
         return {row["consent"] for row in self.gets("consent", "show") if row["state"].startswith("in force")}
@@ -117,11 +130,45 @@ class TestVersionFour:
         card, _ = ann.grants("role:physician")
         ann.types("consent", "restrict", "--visit=Encounter/private", "--names", ann.names)
         for visit, status in ((OTHER_VISIT, 0), (VISIT, 4)):
-            kind = ("allergy", bytes(16), (bytes(16),), (), (bytes(16),), bytes.fromhex(visit))
-            entries = (IndexEntry(RecordRef(bytes(16), 0), *kind, 202401),)
-            index = ChartIndex(bytes.fromhex(ann.pid), ann.town.homes[0].card.organisation, entries)
-            words = ("--index", ann.town.file("chart.index", index.dump()), "--all", "--purpose=TREAT", "--card", card)
-            run("record", "ask", *words, *ann.town.as_person("physician"), expect=status)
+            ann.is_asked_for([visit], "--card", card, expect=status)
+
+    def test_in_a_home_a_denial_is_logged_once_and_does_not_show_what_the_restriction_covers(self, version_four):
+        told = []
+        for restriction in (("block", "--actor", f"person:{version_four[1]['physician']}"), None):
+            ann = Patient(*version_four)
+            ann.types("consent", *(restriction or ("restrict", "--visit=Encounter/private", "--names", ann.names)))
+            told.append(ann.is_asked_for([VISIT, OTHER_VISIT], "--home", ann.town.home()).splitlines()[1:])
+            assert ann.logged() == [DENIED]
+        assert told[0] == told[1]
+        assert "not asking again" in told[0][0] and "the denial does not say which" in told[0][1]
+
+    def test_in_a_home_the_rest_of_the_chart_stays_readable_even_without_a_prediction(self, ann, monkeypatch):
+        def behind(*_):
+            raise Unavailable("this node has not caught up with the chain yet")
+
+        ann.types("consent", "restrict", "--visit=Encounter/private", "--names", ann.names)
+        ann.is_asked_for([OTHER_VISIT], "--home", ann.town.home(), expect=0)
+        monkeypatch.setattr("tests.unit.cli.town.foreseen", behind)
+        monkeypatch.setattr("p2pledger.cli.records.record_read._PREDICTION_S_MAX", 0.1)
+        ann.is_asked_for([OTHER_VISIT], "--home", ann.town.home(), expect=0)
+        assert ann.logged() == [DENIED, "ALLOWED"] * 2
+
+    def test_without_a_home_a_second_request_is_sent_only_if_it_declares_more(self, ann):
+        ann.types("consent", "block", "--actor", f"person:{ann.staff['physician']}")
+        told = ann.is_asked_for([VISIT])
+        assert "use --declare and --name-records" in told and "ask the patient" in told and "fewer" not in told
+        assert ann.logged() == [DENIED] * 2
+        ann.is_asked_for([VISIT], "--declare", "--name-records")
+        ann.is_asked_for([VISIT] * 257, "--declare")  # Too many to name.
+        assert ann.logged() == [DENIED] * 4
+
+    def test_with_a_statement_the_reader_is_told_what_to_declare(self, ann):
+        ann.types("consent", "restrict", "--visit=Encounter/private", "--names", ann.names)
+        first, second = (ann.town.file(f"{next(NUMBERS)}.slip") for _ in range(2))
+        told = ann.is_asked_for([OTHER_VISIT], "--slip", first)
+        assert "a request with --declare and --name-records may be allowed" in told
+        ann.is_asked_for([OTHER_VISIT], "--slip", second, "--declare", "--name-records", expect=0)
+        assert ann.logged() == [DENIED, "ALLOWED"]
 
     def test_the_hospital_except_one_doctor(self, ann):
         made = ann.imports(BUT_THE_DOCTOR)

@@ -20,6 +20,7 @@ from p2pledger.engine.diagnosis import ValidatorHealth
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.health import queries
+from p2pledger.health.key_release import policy
 from p2pledger.health_wire.api import (
     NODE,
     BlockReply,
@@ -33,6 +34,7 @@ from p2pledger.health_wire.api import (
     Request,
     Submit,
 )
+from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.network.status_api import MachineFacts, Report
 from p2pledger.node.genesis.ceremony import create_consortium
@@ -79,12 +81,23 @@ class TownNode(HonestNode):
             return condition_of(self.chain, request.id)
         if isinstance(request, GetMember):
             return member_of(self.chain, request)
+        if isinstance(request, Foresee):
+            return foreseen(self.chain, session, request)
         if isinstance(request, GetBlock):
             reply = await super()._answer(session, request)
             assert isinstance(reply, BlockReply)
             done = [one for one in self.chain.receipts.values() if one.receipt.height == reply.header.height]
             return replace(reply, receipts=tuple(done), transactions=len(done))
         return await super()._answer(session, request)
+
+
+def foreseen(chain: Chain, session: Session, request: Foresee) -> ForeseeReply:
+    """Predict decisions as a real node does, for members only."""
+    if queries.role_of(session.account, chain.state) != "organisation":
+        raise Rejected(Code.E_ROLE, "only members may preview decisions")
+    now = policy.ReleaseClock(chain.now_ms, chain.now_ms, chain.founding.parameters.drift_ms, 0)
+    found = (policy.foresee(chain.state, one, request.reader, now) for one in request.requests)
+    return ForeseeReply(request.id, tuple(Foreseen(int(one.code), one.consent_id) for one in found))
 
 
 def condition_of(chain: Chain, number: int) -> ConditionReply:
