@@ -105,7 +105,7 @@ async def upgrade_member(operators: Operators, name: str) -> None:
     """Upgrade one member. While it is down, every block needs the votes of all others, whichever release they run."""
     cluster = operators.cluster
     assert await newest_protocol_of(operators, name) == OLD_PROTOCOL
-    await operators.must(OLD, name, "member", "backup", f"--to={operators.folder / 'old backups' / name}")
+    await operators.must(OLD, name, "member", "backup", "--to", *backup_place(operators, name, "old backups"))
     if name == CITY:
         await operators.stop_vault()
     await cluster.stop(name, timeout_s=PATIENCE_S)
@@ -121,6 +121,11 @@ async def upgrade_member(operators: Operators, name: str) -> None:
     await reaches(cluster, cluster.names, max(row["height"] for row in operators.reported("receipt")))
 
 
+def backup_place(operators: Operators, name: str, folder: str = "daily backups") -> tuple[object, ...]:
+    """Return the arguments that name one of a member's backup folders. All of them share one folder for the keys."""
+    return operators.folder / folder / name, f"--keys={operators.folder / 'backup keys' / name}"
+
+
 async def newest_protocol_of(operators: Operators, name: str) -> int:
     """Return the newest protocol version that a node's software supports, which tells the releases apart."""
     (version,) = re.findall(r'node_info\{.*protocol="(\d+)"', await operators.cluster.ops(name, "/metrics"))
@@ -129,24 +134,30 @@ async def newest_protocol_of(operators: Operators, name: str) -> int:
 
 async def finish_upgrade(operators: Operators) -> None:
     """Take the steps that remain in City's home once none of its programs runs the old release."""
-    backup = operators.folder / "backup"
+    place = backup_place(operators, CITY)
     for words in (
         ("vault", "index"),
+        ("member", "backup", "--keep=1", "--to", *place),
         ("record", "relabel", "--less-inherited"),
         ("record", "relabel", "--less-inherited", "--renew"),
         ("patient", "joined"),
         ("audit", "exposures", f"--until={datetime.now(UTC).date()}"),
         ("doctor",),
-        ("member", "backup", f"--to={backup}"),
-        ("member", "drill", backup),
+        ("member", "backup", "--keep=1", "--to", *place),
+        ("member", "drill", *place),
     ):
         await operators.must(NEW, CITY, *words)
+    # Until the vote, the old backup is the way back, although the daily ones have changed the folder of its keys.
+    await operators.must(OLD, CITY, "member", "drill", *backup_place(operators, CITY, "old backups"))
 
 
 async def adopt_protocol(operators: Operators) -> None:
     cluster = operators.cluster
     refused = await restrict_treatment(operators)
     assert refused.status != 0 and "needs protocol version 4" in refused.err
+    for name in cluster.names:
+        await operators.must(NEW, name, "doctor")
+        await operators.must(NEW, name, "member", "backup", "--keep=1", "--to", *backup_place(operators, name))
     await vote(operators, "chain", "upgrade", "propose")
     async with open_ledger(cluster.founding, cluster.addresses(), cluster.wallet(CITY).account) as ledger:
 
