@@ -26,6 +26,10 @@ TURN = 64
 """The approximate number of flushes in one pass, which moves all buffered rows to the tables. Without such passes the
 write-ahead log would grow for ever.
 """
+SMALL_FLUSHES = 8
+"""Up to this many flushes count as one if they are small beside the buffer. Otherwise the checkpoint that follows each
+burst of transactions would push out as many rows as the burst itself, and the buffer's size would depend on timing.
+"""
 LEAVING_MAX = 2_048
 """The most rows moved to the tables in one transaction, apart from the rest of the last shard. In a large table each
 row dirties its own page, and LMDB never releases the memory that it has used for dirty pages.
@@ -80,7 +84,7 @@ class WriteBuffer:
             undo = before.undo.values
             self._put(writes, undo)
             if writes or not self.is_due(room):
-                self._owed = -(-len(self.shards) // TURN)
+                self._owed = self._share(writes)
             is_over = False
             while self.is_due(room) and len(leaving) < LEAVING_MAX:
                 if not self._turn:
@@ -93,6 +97,12 @@ class WriteBuffer:
             if writes or not self.is_due(room):
                 before.next = self.newest = WriteBufferVersion(self)
         return EvictedRows(leaving, shards, is_over)
+
+    def _share(self, writes: Writes) -> int:
+        """Return how many shards the flush that has just added `writes` must move."""
+        written = len(writes) * ROW_BYTES + sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
+        flushes = min(max(TURN, self.size // max(1, written)), SMALL_FLUSHES * TURN)
+        return -(-len(self.shards) // flushes)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
         """Replay one flush from the write-ahead log. The buffer must have no readers yet.

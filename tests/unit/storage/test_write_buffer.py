@@ -16,7 +16,7 @@ from p2pledger.storage import write_buffer
 from p2pledger.storage.audit import audit_state
 from p2pledger.storage.environment import Environment
 from p2pledger.storage.state_store import LOG, STATE, LmdbStateStore
-from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, SLICE, TURN, WriteBuffer
+from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, SLICE, SMALL_FLUSHES, TURN, WriteBuffer
 from tests.interfaces.chains import CHAIN
 
 RECORDED_ROOT = bytes.fromhex("f5f16e6e98059ef4d2fb313e787e102c0ff443737ac71efd2281798e610d2d4f")
@@ -171,6 +171,24 @@ def test_the_log_stays_short_on_a_chain_that_writes_the_same_key_again_and_again
         flush(store, height, {b"nonce": b"%d" % height})
     store.close()
     assert len(table(tmp_path, LOG)) <= 2 * TURN
+
+
+def test_small_flushes_hardly_shrink_the_buffer_under_load_but_empty_it_afterwards() -> None:
+    def follow(buffer, rows):
+        buffer.follow(rows, 1 << 30)
+        while buffer.is_due(1 << 30):
+            buffer.follow({}, 1 << 30)
+
+    steady, bursty, chance = WriteBuffer({}), WriteBuffer({}), Random(1)
+    for _ in range(2 * TURN):
+        rows = {b"s:" + (chance.getrandbits(10) << 54 | chance.getrandbits(48)).to_bytes(8): b"" for _ in range(100)}
+        follow(steady, rows)
+        follow(bursty, rows)
+        follow(bursty, {b"root": b""})
+    assert 0.8 * steady.size < bursty.size < steady.size
+    for _ in range(4 * SMALL_FLUSHES * TURN):
+        follow(bursty, {b"root": b""})
+    assert bursty.size <= ROW_BYTES + len(b"root")
 
 
 def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
