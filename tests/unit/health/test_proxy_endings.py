@@ -156,6 +156,16 @@ def test_a_new_appointment_widens_nothing_that_its_limit_has_narrowed_under_a_me
     assert opens(family) == expected
 
 
+def test_a_new_appointment_narrows_nothing_for_good_that_another_limited_proxy_has_signed():
+    family = upgraded(Family())
+    assert family.submit(FATHER, family.for_her("his")) == OK
+    assert family.submit(MOTHER, family.for_her("hers")) == OK
+    family.vote(FOURTEEN).now_ms = family.birthday_ms
+    assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == family.appoint("mother") == OK
+    family.vote(NoConfidentialAge())
+    assert [opens(family, name, ANN) for name in ("his", "hers")] == [WHOLE, NARROWED]
+
+
 @pytest.mark.parametrize(("parent_of", "guardian_of"), [(ANN, TWIN), (TWIN, ANN)])
 def test_a_new_appointment_narrows_nothing_for_good_where_only_one_of_two_is_limited(parent_of, guardian_of):
     family = upgraded(Family()).merged()
