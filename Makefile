@@ -286,7 +286,7 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's cost beside HAPI JPA and release 0.3.0, and a replay of a hospital's day; needs Java, PostgreSQL and a quiet machine
 	$(PY) -m bench.gateway; status=$$?; $(PY) -m bench.gateway.replay --reads 300 && exit $$status
 
-soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 1.5 million transactions; stops after HOURS=1
+soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 2.5 million transactions; stops after HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60)) $(SOAK_ARGS)
 
 gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm

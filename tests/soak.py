@@ -36,9 +36,11 @@ WARM_UP = 500_000
 """The transactions after which every cache has been full. Registration takes 140,000, and the write buffer needs
 192,000 more for a pass with the health mix. The rest is a margin for LMDB's pool of dirty pages.
 """
-JUDGED_LEAST = 500_000
-"""The fewest transactions that give a trend. Caches are emptied when full, so memory rises and falls in between."""
-TRANSACTIONS = 1_500_000
+JUDGED_LEAST = 1_500_000
+"""The fewest transactions that give a trend. Caches are emptied when full, so memory rises and falls in between. Over
+one million, nodes that do the same work can differ by 15 MiB per million, which is about the limit itself.
+"""
+TRANSACTIONS = 2_500_000
 GROWTH_MIB_MAX = 16
 """The most that a node's private memory may grow in a million transactions. A leak of one small object each is more."""
 DISK_BYTES_PER_TRANSACTION = 10_000
