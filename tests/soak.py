@@ -37,8 +37,8 @@ WARM_UP = 500_000
 192,000 more for a pass with the health mix. The rest is a margin for LMDB's pool of dirty pages.
 """
 JUDGED_LEAST = 1_500_000
-"""The fewest transactions that give a trend. Caches are emptied when full, so memory rises and falls in between. Over
-one million, nodes that do the same work can differ by 15 MiB per million, which is about the limit itself.
+"""The fewest transactions that give a trend. Caches are emptied when full, so memory rises and falls in between. With
+only one million, nodes that do the same work can differ by 15 MiB per million, which is about the limit itself.
 """
 TRANSACTIONS = 2_500_000
 GROWTH_MIB_MAX = 16
