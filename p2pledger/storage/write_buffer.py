@@ -23,8 +23,8 @@ ROW_BYTES = 130
 SHARD = 4
 """Rows whose keys share this many leading bytes form a shard, and move to the tables together."""
 TURN = 64
-"""The approximate number of flushes in one pass, which moves all buffered rows to the tables. Without such passes the
-write-ahead log would grow for ever.
+"""The approximate number of full flushes in one pass, which moves all buffered rows to the tables. Without such passes
+the write-ahead log would grow for ever.
 """
 SMALL_FLUSHES = 8
 """Up to this many flushes count as one if they are small beside the buffer. Otherwise the checkpoint that follows each
@@ -63,6 +63,10 @@ class WriteBuffer:
         """The shards still to be moved in this pass, in reverse order."""
         self._owed = 0
         """How many more shards must be moved for the last flush."""
+        self._flushes_max = TURN
+        """The most flushes over which a pass is spread. In the first pass small flushes count in full, because a
+        restart begins the pass again, and the log is only shortened when a pass ends.
+        """
         self._put(rows, {})
 
     def is_due(self, room: int) -> bool:
@@ -93,7 +97,8 @@ class WriteBuffer:
                 shards.append(self._turn.pop())
                 leaving.update(self._take_out(shards[-1], undo))
                 self._owed -= 1
-                is_over = is_over or not self._turn
+                if not self._turn:
+                    is_over, self._flushes_max = True, SMALL_FLUSHES * TURN
             if writes or not self.is_due(room):
                 before.next = self.newest = WriteBufferVersion(self)
         return EvictedRows(leaving, shards, is_over)
@@ -101,7 +106,7 @@ class WriteBuffer:
     def _share(self, writes: Writes) -> int:
         """Return how many shards the flush that has just added `writes` must move."""
         written = len(writes) * ROW_BYTES + sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
-        flushes = min(max(TURN, self.size // max(1, written)), SMALL_FLUSHES * TURN)
+        flushes = min(max(TURN, self.size // max(1, written)), self._flushes_max)
         return -(-len(self.shards) // flushes)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:

@@ -191,6 +191,20 @@ def test_small_flushes_hardly_shrink_the_buffer_under_load_but_empty_it_afterwar
     assert bursty.size <= ROW_BYTES + len(b"root")
 
 
+def test_a_quiet_node_that_restarts_without_settling_still_shortens_its_log(tmp_path: Path) -> None:
+    """A restart begins the pass again, so a pass at the pace of small flushes might never end."""
+    rows = {number.to_bytes(2, "little"): bytes(1_000) for number in range(2 * TURN)}
+    store = LmdbStateStore(tmp_path, CHAIN)
+    flush(store, 0, rows)
+    store.close()
+    store = LmdbStateStore(tmp_path, CHAIN)
+    for height in range(1, 3 * TURN // 2 + 1):
+        flush(store, height, {b"nonce": b"%d" % height})
+    store.close()
+    assert rows.items() <= table(tmp_path, STATE).items()
+    assert (1).to_bytes(8) not in {key[:8] for key in table(tmp_path, LOG)}
+
+
 def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
     """All rows are in their tables then, and the format says so; after a crash it says that some are not."""
     store = LmdbStateStore(tmp_path, CHAIN)
