@@ -10,7 +10,7 @@ thread.
 
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -139,13 +139,13 @@ class DirectoryStore:
             self._write(path, checked(name, data))
             return
         try:
-            with self._noting(name):
+            with self._on_disk(), self._noting(name):
                 create_private(path, data)
         except InvalidInput as error:
             raise already_stored(name) from error
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
-        with together(self._root) as write:
+        with self._on_disk(), together(self._root) as write:
             for number, (name, data) in enumerate(contents.items(), start=1):
                 path = self._path(name)
                 if path.exists():  # Somebody may already rely on it, so replace it durably.
@@ -160,42 +160,56 @@ class DirectoryStore:
             self._write(self._path(name), checked(name, data))
 
     def get(self, name: bytes) -> bytes:
-        try:
-            return checked(name, read_private(self._path(name), OBJECT_BYTES_MAX))
-        except FileNotFoundError as error:
-            raise missing(name) from error
+        with self._on_disk():
+            try:
+                return checked(name, read_private(self._path(name), OBJECT_BYTES_MAX))
+            except FileNotFoundError as error:
+                raise missing(name) from error
 
     def has(self, name: bytes) -> bool:
-        return self._path(name).exists()
+        with self._on_disk():
+            return self._path(name).exists()
 
     def delete(self, name: bytes) -> None:
         path = self._path(name)
-        if not path.parent.exists():
-            return
-        self._sweep(path)
         try:
+            if not path.parent.exists():
+                return
+            self._sweep(path)
             with self._noting(name):
                 path.unlink(missing_ok=True)
+            sync_folder(path.parent)
         except OSError as error:
             raise StoreError(f"{path} cannot be deleted: {error.strerror}") from error
-        sync_folder(path.parent)
 
     def names(self) -> Iterator[bytes]:
-        for folder in sorted(self._objects.iterdir()):
-            if folder.is_dir():
-                yield from _names_in(folder, CONTENT_NAME_BYTES)
+        with self._on_disk():
+            for folder in sorted(self._objects.iterdir()):
+                if folder.is_dir():
+                    yield from _names_in(folder, CONTENT_NAME_BYTES)
         yield from self.batches()
 
     def batches(self) -> Iterator[bytes]:
-        return _names_in(self._manifests, BATCH_NAME_BYTES)
+        with self._on_disk():
+            yield from _names_in(self._manifests, BATCH_NAME_BYTES)
+
+    @contextmanager
+    def _on_disk(self) -> Iterator[None]:
+        """Report a lost or failing disk as StoreError, which a service survives."""
+        try:
+            yield
+        except OSError as error:
+            advice = "check the disk, and if it is lost run 'p2pledger vault repair --restore'"
+            raise StoreError(f"{self._root} cannot be used ({error.strerror}): {advice}") from error
 
     def _noting(self, name: bytes) -> AbstractContextManager[None]:
         return nullcontext() if is_content(name) else self.arrivals.noting(name)
 
     def _write(self, path: Path, data: bytes) -> None:
-        self._make_room(path)
-        put_private(path, data)
-        sync_folder(path.parent)
+        with self._on_disk():
+            self._make_room(path)
+            put_private(path, data)
+            sync_folder(path.parent)
 
     def _make_room(self, path: Path) -> None:
         """Create the file's folder, and remove any temporary file that a crash left for this name."""

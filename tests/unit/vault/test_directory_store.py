@@ -1,6 +1,7 @@
 """The folder of files behind a vault: killed at any step, changed by hand, opened to others."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -125,3 +126,23 @@ def test_a_folder_that_others_may_enter_is_refused(tmp_path: Path) -> None:
     (tmp_path / "vault").mkdir(mode=0o755)
     with pytest.raises(ConfigError, match="chmod 700"):
         DirectoryStore(tmp_path / "vault")
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda store: list(store.names()),
+        lambda store: list(store.batches()),
+        lambda store: store.put(NAME, DATA),
+        lambda store: store.put(BATCH, DATA),
+        lambda store: store.replace(BATCH, DATA),
+        lambda store: store.put_all({NAME: DATA}, lambda done: None),
+    ],
+)
+def test_a_lost_disk_is_a_store_error(tmp_path: Path, use) -> None:
+    """A service's background tasks survive that error, so it can still serve records from the replicas."""
+    store = DirectoryStore(tmp_path / "vault")
+    shutil.rmtree(tmp_path / "vault")
+    (tmp_path / "vault").touch()  # Otherwise a write would create the folders again.
+    with pytest.raises(StoreError, match=str(tmp_path)):
+        use(store)
