@@ -26,8 +26,10 @@ RELEASE, COMMIT = "0.1.0", "199cfdd"
 RIVAL_RELEASE, RIVAL_COMMIT = "0.3.0", "7b31eeec"
 """The release that a stage's `compare_with` can name."""
 CHECKOUT = Path(__file__).parents[2]
-_LOAD_PROCESS = "bench/client.py"
-"""Release 0.3.0 gets our version of this file, so that its closed loops start as gently as ours."""
+_LOAD_PROCESS, _LOAD_PROCESS_COMMIT = "bench/client.py", "8b6567af"
+"""Release 0.3.0 gets this later version of the file, so that its closed loops start as gently as ours. Today's version
+does not fit the rest of its benchmark.
+"""
 _RIVAL_EXTENSION = CHECKOUT / "build" / "bench" / f"native-{RIVAL_COMMIT}"
 """Where the Rust extension of release 0.3.0 is kept once it has been built."""
 
@@ -51,7 +53,7 @@ async def run_release(scenario: Scenario, folder: Path, missing: list[str], show
 async def prepare_rival(folder: Path, show: ProgressDisplay) -> None:
     """Put release 0.3.0 into a folder, with its own Rust extension if we use ours. Raise Unavailable."""
     await unpack(folder, RIVAL_RELEASE, RIVAL_COMMIT)
-    shutil.copyfile(CHECKOUT / _LOAD_PROCESS, folder / _LOAD_PROCESS)
+    await _extract(folder, RIVAL_RELEASE, _LOAD_PROCESS_COMMIT, _LOAD_PROCESS)
     if has_native_code():
         if not _RIVAL_EXTENSION.exists():
             show.step(f"building the Rust extension of release {RIVAL_RELEASE}, which takes a minute the first time")
