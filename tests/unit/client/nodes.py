@@ -72,6 +72,8 @@ from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import key
 
 QUICK = ClientTimeouts(silence_s=1.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
+WITH_ONE_NODE = ClientTimeouts(silence_s=5.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
+"""With no other node to ask, a busy machine's pause must not count as silence."""
 Behaviour = Callable[["HonestNode", Request], Awaitable[Reply | None]]
 """Answers a request, or None to let the honest node answer."""
 
@@ -282,10 +284,11 @@ async def client_of(
     chain: Chain,
     nodes: Sequence[HonestNode],
     account: SigningKey,
-    patience: ClientTimeouts = QUICK,
+    patience: ClientTimeouts | None = None,
     epochs: Epochs | None = None,
 ) -> AsyncIterator[LedgerClient]:
     """A client that prefers the first node; every node behind a port of its own."""
+    patience = patience or (QUICK if len(nodes) > 1 else WITH_ONE_NODE)
     async with trio.open_nursery() as nursery:
         places = []
         for number, node in enumerate(nodes):
