@@ -10,7 +10,7 @@ thread.
 
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -145,15 +145,20 @@ class DirectoryStore:
             raise already_stored(name) from error
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
-        with self._on_disk(), together(self._root) as write:
+        with ExitStack() as syncing:
+            with self._on_disk():
+                write = syncing.enter_context(together(self._root))
             for number, (name, data) in enumerate(contents.items(), start=1):
                 path = self._path(name)
-                if path.exists():  # Somebody may already rely on it, so replace it durably.
-                    self.put(name, data)
-                else:
-                    self._make_room(path)
-                    write(path, checked(name, data))
-                done(number)
+                with self._on_disk():
+                    if path.exists():  # Somebody may already rely on it, so replace it durably.
+                        self.put(name, data)
+                    else:
+                        self._make_room(path)
+                        write(path, checked(name, data))
+                done(number)  # An OSError from here, such as a closed pipe, is not the disk's.
+            with self._on_disk():
+                syncing.close()
 
     def replace(self, name: bytes, data: bytes) -> None:
         with self._noting(name):

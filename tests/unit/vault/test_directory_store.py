@@ -146,3 +146,11 @@ def test_a_lost_disk_is_a_store_error(tmp_path: Path, use) -> None:
     (tmp_path / "vault").touch()  # Otherwise a write would create the folders again.
     with pytest.raises(StoreError, match=str(tmp_path)):
         use(store)
+
+
+def test_a_closed_progress_pipe_is_not_blamed_on_the_disk(tmp_path: Path) -> None:
+    def report(done):
+        raise BrokenPipeError
+
+    with pytest.raises(BrokenPipeError):
+        DirectoryStore(tmp_path / "vault").put_all({NAME: DATA}, report)
