@@ -77,6 +77,8 @@ requests that arrived meanwhile and to start verifying them. Otherwise each of t
 """
 INBOX_HIGH = 4_096
 """With this many events waiting, the driver stops reading from links."""
+UNFLUSHED_MAX = 100_000
+"""With this many executed transactions in memory, the driver waits until the state store has caught up."""
 FLOOR_EVERY_HEIGHTS = 64
 """The sign floor is raised each time the chain has grown by this many blocks."""
 LEVELS = {
@@ -161,7 +163,9 @@ class Driver:
     """When the last block was executed; 0 before the first."""
     _passes_owed: int = 0
     _flushes: deque[Flush | WriteLines] = field(default_factory=deque)
+    """The writes to the state store that have not finished, starting with the one in progress."""
     _flush_wake: trio.Event = field(default_factory=trio.Event)
+    _flushes_done: trio.Event = field(default_factory=trio.Event)
 
     def __post_init__(self) -> None:
         self.verifier = Verifier(self.engine.checker, self.post, self.verify_threads)
@@ -231,6 +235,14 @@ class Driver:
             while self._passes_owed:
                 self._passes_owed -= 1
                 await trio.lowlevel.checkpoint()
+            if self._flushes and self.engine.executor.unflushed >= UNFLUSHED_MAX:
+                await self._wait_for_flushes()
+
+    async def _wait_for_flushes(self) -> None:
+        """Handle no events until the state store has caught up, or a disk that hangs would fill the node's memory."""
+        log.warning("state_flush_late", transactions=self.engine.executor.unflushed)
+        self._flushes_done = trio.Event()
+        await self._flushes_done.wait()
 
     async def _news(self) -> None:
         """Wait until there is something to do. Always lets other tasks run first."""
@@ -402,7 +414,9 @@ class Driver:
         while True:
             while self._flushes:
                 async with self.state_writes:
-                    self.post(await self._write_state(self._flushes.popleft()))
+                    self.post(await self._write_state(self._flushes[0]))
+                    self._flushes.popleft()
+            self._flushes_done.set()
             self._flush_wake = trio.Event()
             await self._flush_wake.wait()
 

@@ -1,5 +1,6 @@
 """The driver performs: durable before signed, signed before sent (P19)."""
 
+import math
 from pathlib import Path
 from typing import Any, cast
 
@@ -15,7 +16,7 @@ from p2pledger.consensus.events import Verified
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, Signed, statement
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Submitted, Write
+from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Now, Submitted, Write
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.engine.ports import AppendBlock, PutBody
@@ -26,6 +27,7 @@ from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
+from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, Nonce, Signature, View
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import Consortium, found
@@ -48,9 +50,11 @@ class Witness:
         return self.signer.sign(message)
 
 
-def driver_of(folder: Path, application: Application, n: int = 1, me: int = 0) -> tuple[Driver, Witness, Consortium]:
+def driver_of(
+    folder: Path, application: Application, n: int = 1, me: int = 0, **parameters: int
+) -> tuple[Driver, Witness, Consortium]:
     """A member's driver over memory; it has no links."""
-    consortium = found(n, Parameters())
+    consortium = found(n, Parameters(**parameters))
     founding = consortium.founding
     ledger, state = MemoryLedgerStore(founding.chain, founding.header.hash), MemoryStateStore()
     state.flush(genesis_flush({1: application}, founding))
@@ -240,3 +244,40 @@ async def test_a_submission_gets_its_turn_though_no_vote_comes(
         await driver._wake.wait()
         nursery.cancel_scope.cancel()
     assert trio.current_time() == (RIDE_ALONG_MS / 1000 if is_busy else 0)
+
+
+async def test_a_node_stops_executing_while_its_state_disk_hangs(
+    tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Unflushed transactions stay in memory, so they need a limit. None is lost when the disk returns."""
+    monkeypatch.setattr("p2pledger.node.driver.UNFLUSHED_MAX", 5)
+    driver, _, consortium = driver_of(tmp_path, RegisterApplication(), checkpoint_interval=2)
+    began_ms, executed = driver.now.wall_ms, []
+
+    def now():
+        passed_ms = math.ceil(trio.current_time() * 1000)
+        return Now(passed_ms, began_ms + passed_ms)
+
+    async def disk(write):
+        await trio.lowlevel.checkpoint()
+        write()
+
+    driver.environment = NodeEnvironment(now, disk)
+    driver.on_executed = lambda block: executed.extend(block.receipts)
+    await driver._perform(driver.engine.start())
+    async with trio.open_nursery() as nursery:
+        for task in (driver._ring, driver._flush_in_background, driver._turns):
+            nursery.start_soon(task)
+        with capture_logs() as lines:
+            async with driver.state_writes:
+                for nonce in range(1, 13):
+                    expires, put = Millis(began_ms + 60_000), Put(b"k", b"v")
+                    signed = sign(driver.engine.chain, consortium.accounts[0], Nonce(nonce), expires, [put])
+                    driver.hand_in([parse(signed)], lambda refusals: None)
+                    await trio.sleep(1)
+                assert (len(executed), driver.engine.executor.unflushed) == (5, 5)
+            await trio.sleep(5)
+        nursery.cancel_scope.cancel()
+    assert [one.receipt.code for one in executed] == [Code.OK] * 12
+    assert driver.engine.executor.unflushed == 0
+    assert next(line["transactions"] for line in lines if line["event"] == "state_flush_late") == 5
