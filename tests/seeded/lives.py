@@ -1,7 +1,10 @@
 """Consortia whose machines have mishaps, after each of which everybody votes again; each seed has one family."""
 
+from dataclasses import replace
+
 from p2pledger.sim import campaign
 from p2pledger.sim.machine_faults import ALL, FAMILIES, GAPS
+from p2pledger.sim.plan import draw
 
 PROFILES = (*FAMILIES, ALL)
 """Of the seeds below GAPS_FROM, in turn; those above have ledgers that lack certificates."""
@@ -19,5 +22,16 @@ def profile_of(seed: int) -> str:
 
 
 def run_seed(seed: int, n: int) -> campaign.Result:
-    """A life of `n` nodes. Raises InvariantBroken with the line that replays it."""
-    return campaign.run_seed(seed, n, HEIGHTS, profile_of(seed))
+    """A life of `n` nodes. Raises InvariantBroken with the plan or the line that replays it.
+
+    Votes are relayed only if some running nodes have no link. So in a world of clock faults, the first node that
+    restarts lacks one link, and its relay serials must survive the clock step.
+    """
+    profile = profile_of(seed)
+    plan = draw(seed, n, profile, HEIGHTS)
+    restart = next((mishap for mishap in plan.mishaps if mishap.kind == "restart"), None)
+    if profile != "clocks" or restart is None:
+        return campaign.run_drawn(plan, profile, None)
+    node = restart.nodes[0]
+    peer = min(set(range(n)) - {node, *restart.away})
+    return campaign.run_plan(replace(plan, cut=((min(node, peer), max(node, peer)),)))
