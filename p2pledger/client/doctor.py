@@ -32,6 +32,7 @@ _ABOUT: Mapping[str, str] = {
     ProblemKind.ASKING: "part",
     ProblemKind.JOURNAL_OLD: "part",
     ProblemKind.BEHIND: "part",
+    ProblemKind.DISK_SLOW: "part",
     ProblemKind.VOTES_MISSING: "part",
     ProblemKind.MEMBER_SILENT: "part",
     ProblemKind.MEMBER_AWAY: "part",

@@ -95,6 +95,8 @@ class ProblemKind(StrEnum):
     """The last block's time is in the future, because the validators' clocks were ahead when it was made."""
     DISK_FULL = "disk_full"
     """Less than eight times `node.free_mib_min` is free."""
+    DISK_SLOW = "disk_slow"
+    """The node has paused, because its state store cannot keep up with the chain."""
     ARCHIVE_FAILED = "archive_failed"
     """Old blocks are due to be dropped, but are kept because their archive cannot be written."""
     LINES_MISSING = "lines_missing"
@@ -178,6 +180,8 @@ class Condition:
     """Whether more lines may be missing, because the node is still checking its logs."""
     has_asked_everybody: bool = False
     """Whether the node has asked all other validators for the missing lines, in vain."""
+    is_paused: bool = False
+    """Whether the node handles no messages until its state store has caught up."""
 
     @property
     def clock_limit_ms(self) -> int:
@@ -205,6 +209,8 @@ class Condition:
 
 def judge(condition: Condition) -> list[Problem]:
     """Return all health problems found in a node's `Condition`, starting with the node's own problems."""
+    if condition.is_paused:  # What it knows of the others is out of date, so it must not blame them.
+        return [_disk_slow(condition), *_stores(condition)]
     if condition.sources is not None:
         return [*_follows(condition), *_stores(condition), *_own_clock(condition)]
     is_outside = all(one.node != condition.node for one in condition.seen)
@@ -352,6 +358,15 @@ def _stores(condition: Condition) -> Iterator[Problem]:
             "make the directory in 'retention.archives' writable, or choose another one and run 'p2pledger "
             "node reload'",
         )
+
+
+def _disk_slow(condition: Condition) -> Problem:
+    return Problem(
+        ProblemKind.DISK_SLOW,
+        f"this node has paused at height {condition.height}, because a write to its state store has not finished",
+        "check the disk and what else is using it; the node continues by itself once the write has finished",
+        Check.CAUGHT_UP,
+    )
 
 
 def _lines_missing(condition: Condition) -> Problem:

@@ -95,6 +95,8 @@ class Engine:
         self.validator, self._rules, self._life, self._ledger = validator, rules, life, ledger
         self._generations: dict[str, int] = {}
         self._stopped = self._is_performing = False
+        self.is_paused = False
+        """Whether the driver withholds all events until the state store catches up. We then hear of no new blocks."""
         self._is_mere_vote = False
         """Whether the present event only queued or counted a vote. In a large consortium, nearly all events do."""
         self._replica_events: deque[replica_event.Event] = deque()
@@ -182,7 +184,8 @@ class Engine:
     @property
     def is_at_tip(self) -> bool:
         """Whether this node is near the chain's tip: it has asked for its peers' heights, and none is far ahead."""
-        return not self.replica.recovery.is_waiting and not self.syncer.is_active and not self.replica.is_halted
+        replica = self.replica
+        return not (replica.recovery.is_waiting or self.syncer.is_active or replica.is_halted or self.is_paused)
 
     # Events
 

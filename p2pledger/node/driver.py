@@ -60,7 +60,7 @@ from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.verifier import Submission, Verifier
 from p2pledger.primitives.crypto import Ed25519Signer
-from p2pledger.primitives.errors import Divergence, P2PLedgerError, Rejected, StateTaken
+from p2pledger.primitives.errors import Code, Divergence, P2PLedgerError, Rejected, StateTaken
 from p2pledger.primitives.ids import ChainId, NodeId, Signature
 from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.sign_floor import SignFloor
@@ -203,6 +203,9 @@ class Driver:
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         """Pass verified transactions to the engine. `answered` is called with the outcome of each transaction."""
+        if self.engine.is_paused:  # Clients send again after a timeout, so a queue would grow without limit.
+            answered([Rejected(Code.E_BUSY, "this node is waiting for its disk")] * len(transactions))
+            return
         self._handed_in.append((transactions, answered))
         self._wake.set()
 
@@ -241,8 +244,9 @@ class Driver:
     async def _wait_for_flushes(self) -> None:
         """Handle no events until the state store has caught up, or a disk that hangs would fill the node's memory."""
         log.warning("state_flush_late", transactions=self.engine.executor.unflushed)
-        self._flushes_done = trio.Event()
+        self._flushes_done, self.engine.is_paused = trio.Event(), True
         await self._flushes_done.wait()
+        self.engine.is_paused = False
 
     async def _news(self) -> None:
         """Wait until there is something to do. Always lets other tasks run first."""

@@ -117,6 +117,7 @@ class HealthMonitor:
             missing_lines=engine.lines.count.missing,
             is_counting_lines=not engine.lines.checker.is_counted,
             has_asked_everybody=engine.lines.fetcher.is_exhausted,
+            is_paused=engine.is_paused,
         )
 
     def _has_left(self) -> bool:

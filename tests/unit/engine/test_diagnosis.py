@@ -211,3 +211,9 @@ def test_clocks_are_not_blamed_where_blocks_can_go_on(condition: Condition) -> N
     """P3: time that is ahead goes on by a millisecond, and one primary whose time suits a quorum is enough."""
     (trouble,) = [one for one in judge(replace(condition, still_ms=HOUR_MS)) if one.kind == ProblemKind.CHAIN_STANDS]
     assert trouble.reason.endswith("nobody has voted for height 10; the primary is Lakeside")
+
+
+@pytest.mark.parametrize("condition", [but(WELL, "City", is_heard=False), replace(OBSERVING, is_stale=True)])
+def test_a_node_that_waits_for_its_disk_is_not_ready_and_blames_nobody_else(condition: Condition) -> None:
+    trouble = only(replace(condition, still_ms=HOUR_MS, is_paused=True))
+    assert (trouble.kind, trouble.breaks) == (ProblemKind.DISK_SLOW, Check.CAUGHT_UP)

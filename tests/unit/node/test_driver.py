@@ -24,6 +24,8 @@ from p2pledger.execution.contract import Application, Call, Outcome
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
 from p2pledger.node.environment import NodeEnvironment
+from p2pledger.node.keys.share_release import is_current
+from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
@@ -249,7 +251,7 @@ async def test_a_submission_gets_its_turn_though_no_vote_comes(
 async def test_a_node_stops_executing_while_its_state_disk_hangs(
     tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Unflushed transactions stay in memory, so they need a limit. None is lost when the disk returns."""
+    """Unflushed transactions stay in memory, so they need a limit. A paused node would miss a revocation."""
     monkeypatch.setattr("p2pledger.node.driver.UNFLUSHED_MAX", 5)
     driver, _, consortium = driver_of(tmp_path, RegisterApplication(), checkpoint_interval=2)
     began_ms, executed = driver.now.wall_ms, []
@@ -262,22 +264,31 @@ async def test_a_node_stops_executing_while_its_state_disk_hangs(
         await trio.lowlevel.checkpoint()
         write()
 
+    async def submit(nonces):
+        refusals = []
+        for nonce in nonces:
+            expires, put = Millis(began_ms + 60_000), Put(b"k", b"v")
+            signed = sign(driver.engine.chain, consortium.accounts[0], Nonce(nonce), expires, [put])
+            driver.hand_in([parse(signed)], refusals.extend)
+            await trio.sleep(1)
+        return [refusal and refusal.code for refusal in refusals]
+
+    def condition():
+        return is_current(driver.engine, Height(0)), [one.kind for one in HealthMonitor(driver.engine, now).troubles]
+
     driver.environment = NodeEnvironment(now, disk)
     driver.on_executed = lambda block: executed.extend(block.receipts)
     await driver._perform(driver.engine.start())
     async with trio.open_nursery() as nursery:
         for task in (driver._ring, driver._flush_in_background, driver._turns):
             nursery.start_soon(task)
-        with capture_logs() as lines:
-            async with driver.state_writes:
-                for nonce in range(1, 13):
-                    expires, put = Millis(began_ms + 60_000), Put(b"k", b"v")
-                    signed = sign(driver.engine.chain, consortium.accounts[0], Nonce(nonce), expires, [put])
-                    driver.hand_in([parse(signed)], lambda refusals: None)
-                    await trio.sleep(1)
-                assert (len(executed), driver.engine.executor.unflushed) == (5, 5)
-            await trio.sleep(5)
+        async with driver.state_writes:
+            with capture_logs() as lines:
+                assert await submit(range(1, 9)) == [None] * 5 + [Code.E_BUSY] * 3
+            assert [line["transactions"] for line in lines if line["event"] == "state_flush_late"] == [5]
+            assert condition() == (False, ["disk_slow"])
+        await trio.sleep(1)
+        assert await submit(range(6, 9)) == [None] * 3
+        assert condition() == (True, [])
         nursery.cancel_scope.cancel()
-    assert [one.receipt.code for one in executed] == [Code.OK] * 12
-    assert driver.engine.executor.unflushed == 0
-    assert next(line["transactions"] for line in lines if line["event"] == "state_flush_late") == 5
+    assert [one.receipt.code for one in executed] == [Code.OK] * 8
