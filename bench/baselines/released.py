@@ -163,7 +163,9 @@ async def _extract(folder: Path, release: str, commit: str, *paths: str) -> None
     except OSError as error:
         raise Unavailable(f"git is not installed; it is needed to check out release {release}") from error
     if done.returncode:
-        raise Unavailable(f"commit {commit} of release {release} is not in this checkout; run git fetch --unshallow")
+        is_clone = (CHECKOUT / ".git").exists()
+        advice = "run git fetch --unshallow" if is_clone else "it has no Git history, so clone the repository"
+        raise Unavailable(f"commit {commit} of release {release} is not in this checkout; {advice}")
     with tarfile.open(archive) as source:
         source.extractall(folder, filter="data")
 
