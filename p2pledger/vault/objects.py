@@ -17,14 +17,22 @@ from typing import Protocol
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
+from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected, StoreError
 from p2pledger.storage.batch_sync import together
-from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
+from p2pledger.storage.files import (
+    create_private,
+    make_private_folder,
+    put_private,
+    read_private,
+    sync_folder,
+    write_failure,
+)
 from p2pledger.vault.arrivals import FileLog
 
 CONTENT_NAME_BYTES = 32
 BATCH_NAME_BYTES = 16
 OBJECT_BYTES_MAX = limits.FHIR_FILE_BYTES_MAX
+_DISK_ADVICE = "check the folder and its disk, and that the volume is mounted"
 
 
 class ObjectStore(Protocol):
@@ -111,16 +119,20 @@ class DirectoryStore:
     therefore either complete or absent. A leftover temporary file is removed when its object is next written or
     deleted. The objects of a batch are synced together, which is safe because the manifest that refers to them is
     written afterwards.
+
+    Only opening the store creates `objects` and `manifests`. If they disappear later, as when a volume is unmounted,
+    calls raise StoreError: the objects may come back, so they are neither absent nor deleted.
     """
 
     def __init__(self, root: Path) -> None:
-        """Create the folders if necessary. Raises ConfigError if they are not private to this user."""
+        """Create the folders if necessary. Raises ConfigError if they are not private to this user, or StoreError."""
         self._root = root
         self._left: dict[Path, frozenset[str]] = {}
         """For each folder that we have written to, the names that had temporary files left over from a crash."""
         self.arrivals = FileLog(root / "arrivals.1", self._manifests)
-        for folder in (root, self._objects, self._manifests):
-            make_private_folder(folder)
+        with self._on_disk():
+            for folder in (root, self._objects, self._manifests):
+                make_private_folder(folder)
 
     def __repr__(self) -> str:
         return str(self._root)
@@ -169,29 +181,40 @@ class DirectoryStore:
             try:
                 return checked(name, read_private(self._path(name), OBJECT_BYTES_MAX))
             except FileNotFoundError as error:
+                self._require_folder(name)
                 raise missing(name) from error
+            except ConfigError as error:
+                if isinstance(error.__cause__, OSError):
+                    raise StoreError(f"{error}; {_DISK_ADVICE}") from error
+                raise  # The disk works, and the error says how to correct the file's owner or mode.
 
     def has(self, name: bytes) -> bool:
         with self._on_disk():
-            return self._path(name).exists()
+            try:
+                self._path(name).stat()  # `exists` would hide some failures.
+            except FileNotFoundError:
+                self._require_folder(name)
+                return False
+        return True
 
     def delete(self, name: bytes) -> None:
         path = self._path(name)
-        try:
-            if not path.parent.exists():
+        with self._on_disk():
+            try:
+                self._sweep(path)
+            except FileNotFoundError:
+                self._require_folder(name)
                 return
-            self._sweep(path)
             with self._noting(name):
                 path.unlink(missing_ok=True)
             sync_folder(path.parent)
-        except OSError as error:
-            raise StoreError(f"{path} cannot be deleted: {error.strerror}") from error
 
     def names(self) -> Iterator[bytes]:
         with self._on_disk():
-            for folder in sorted(self._objects.iterdir()):
-                if folder.is_dir():
-                    yield from _names_in(folder, CONTENT_NAME_BYTES)
+            with os.scandir(self._objects) as entries:
+                folders = sorted(entry.name for entry in entries if entry.is_dir())
+            for digits in folders:
+                yield from _names_in(self._objects / digits, CONTENT_NAME_BYTES)
         yield from self.batches()
 
     def batches(self) -> Iterator[bytes]:
@@ -204,8 +227,11 @@ class DirectoryStore:
         try:
             yield
         except OSError as error:
-            advice = "check the disk, and if it is lost run 'p2pledger vault repair --restore'"
-            raise StoreError(f"{self._root} cannot be used ({error.strerror}): {advice}") from error
+            raise StoreError(f"{self._root} cannot be used ({write_failure(error)}); {_DISK_ADVICE}") from error
+
+    def _require_folder(self, name: bytes) -> None:
+        """Raise OSError if a name was not found because the whole store is gone."""
+        (self._objects if is_content(name) else self._manifests).stat()
 
     def _noting(self, name: bytes) -> AbstractContextManager[None]:
         return nullcontext() if is_content(name) else self.arrivals.noting(name)
@@ -217,18 +243,22 @@ class DirectoryStore:
             sync_folder(path.parent)
 
     def _make_room(self, path: Path) -> None:
-        """Create the file's folder, and remove any temporary file that a crash left for this name."""
-        if not path.parent.exists():
-            make_private_folder(path.parent)
+        """Create an object's two-digit folder, and remove any temporary file that a crash left for this name."""
+        if path.parent != self._manifests and not path.parent.exists():
+            path.parent.mkdir(mode=0o700, exist_ok=True)  # Without parents: a write must not hide a lost store.
+            sync_folder(self._objects)
         if path.parent not in self._left:  # Scan only once: a folder may hold many thousands of files.
             self._left[path.parent] = frozenset(left.name.split(".")[1] for left in path.parent.glob(".*.*"))
         if path.name in self._left[path.parent]:
-            self._sweep(path)
+            with suppress(OSError):  # The write does not depend on it.
+                self._sweep(path)
 
     def _sweep(self, path: Path) -> None:
-        for left in path.parent.glob(f".{path.name}.*"):
-            with suppress(OSError):
-                left.unlink()
+        """Remove this name's temporary files, which may hold its contents. Raises OSError."""
+        prefix = f".{path.name}."
+        for left in os.listdir(path.parent):  # `glob` would hide failures.
+            if left.startswith(prefix):
+                path.with_name(left).unlink(missing_ok=True)
 
     def _path(self, name: bytes) -> Path:
         digits = name.hex()

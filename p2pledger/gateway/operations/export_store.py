@@ -12,7 +12,6 @@ import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import cached_property
 from hashlib import blake2b
 from pathlib import Path
 from secrets import token_hex
@@ -112,8 +111,8 @@ class ExportStore:
         elif settings.store and (folder / settings.store).resolve() != (folder / _FOLDER).resolve():
             try:
                 shared = DirectoryStore(folder / settings.store / "files")
-            except OSError as error:
-                raise ConfigError(f"exports.store = {settings.store!r} cannot be used: {error.strerror}") from error
+            except StoreError as error:
+                raise ConfigError(f"exports.store = {settings.store!r}: {error}") from error
         return ExportStore(store, folder, limits, shared, may_begin=bool(settings.store) or not config.store.url)
 
     # For a job's owner
@@ -284,8 +283,9 @@ class ExportStore:
     def _own_root(self) -> Path:
         return self.folder / _FOLDER / "files"
 
-    @cached_property
+    @property
     def _own(self) -> DirectoryStore:
+        """The gateway's own files. Opened for each use, so that exports go on after somebody has deleted the folder."""
         return DirectoryStore(self._own_root)
 
     # The files of earlier releases

@@ -168,6 +168,17 @@ def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) 
     assert [later.store.queue(name).count() for name in ("export objects", "discarded exports")] == [0, 0]
 
 
+def test_exports_go_on_after_their_folder_was_deleted(tmp_path: Path) -> None:
+    files = exports_in(tmp_path, Days())
+    run, _ = files.begin_run(files.begin("ann", b""))
+    files.write(run, "Patient.ndjson", b"{}")
+    (tmp_path / "exports").rename(tmp_path / "deleted")
+    files.write(run, "Condition.ndjson", b"[]")
+    assert exports_in(tmp_path, Days()).read(run.job, "Condition.ndjson") == b"[]"
+    with pytest.raises(RequestError, match="410"):
+        files.read(run.job, "Patient.ndjson")
+
+
 def test_a_file_that_arrives_after_its_job_was_deleted_is_deleted_too(tmp_path: Path) -> None:
     files = exports_in(tmp_path, clock := Days())
     run, _ = files.begin_run(files.begin("ann", b""))

@@ -213,6 +213,16 @@ async def test_a_lost_store_is_served_from_the_copies(house: House, ward: Ward, 
             await source_for(DOCTOR).fetch(ticket.access_id, ticket.salt, ticket.scope, ticket.scope)
 
 
+async def test_records_are_served_while_the_vaults_folder_is_gone(
+    house: House, ward: Ward, allergies: ChartIndex
+) -> None:
+    """F-09."""
+    async with ward.reader(ward.holders()) as ledger, house.serving(with_copies=True) as source_for:
+        ticket = await ward.allowed(ledger, allergies)
+        (house.folder / "own").rename(house.folder / "unmounted")
+        assert len((await read_records(ledger, source_for(DOCTOR), ticket)).records) == 7
+
+
 async def test_a_changed_byte_is_told_and_not_served(house: House, ward: Ward, allergies: ChartIndex) -> None:
     """F-36: without a copy the reader gets E_COMMIT_MISMATCH, with one the record; an alert goes out either way."""
     async with ward.reader(ward.holders()) as ledger:

@@ -1,10 +1,13 @@
 """Custodians with their vault services on the loopback interface: real keys, real TLS, real folders."""
 
+import errno
+import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
 import trio
 
 from p2pledger.network.port import ClientSettings
@@ -77,3 +80,18 @@ def replicas(
 ) -> Replicas:
     """Berg's own store and its copies at these holders."""
     return Replicas(own, [holder.address for holder in holders], OWNER.key, CHAIN, copies, check)
+
+
+def break_disk(monkeypatch: pytest.MonkeyPatch, root: Path, *calls: str) -> None:
+    """Make these functions of `os` fail with EIO for `root` and everything under it."""
+
+    def failing(real: Callable[..., object]) -> Callable[..., object]:
+        def call(path: object, *arguments: object, **options: object) -> object:
+            if str(path).startswith(str(root)):
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+            return real(path, *arguments, **options)
+
+        return call
+
+    for name in calls:
+        monkeypatch.setattr(os, name, failing(getattr(os, name)))

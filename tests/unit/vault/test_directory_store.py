@@ -1,5 +1,6 @@
 """The folder of files behind a vault: killed at any step, changed by hand, opened to others."""
 
+import errno
 import os
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
 from p2pledger.records.vault import Vault
 from p2pledger.storage import batch_sync
 from p2pledger.vault.objects import DirectoryStore
+from tests.unit.vault.stage import break_disk
 
 DATA = b"a sealed record" * 1000
 NAME = sha256(DATA)
@@ -128,9 +130,16 @@ def test_a_folder_that_others_may_enter_is_refused(tmp_path: Path) -> None:
         DirectoryStore(tmp_path / "vault")
 
 
+@pytest.mark.parametrize("left", [lambda root: None, Path.touch, Path.mkdir], ids=["nothing", "file", "mount point"])
 @pytest.mark.parametrize(
     "use",
     [
+        lambda store: store.get(NAME),
+        lambda store: store.get(BATCH),
+        lambda store: store.has(NAME),
+        lambda store: store.has(BATCH),
+        lambda store: store.delete(NAME),
+        lambda store: store.delete(BATCH),
         lambda store: list(store.names()),
         lambda store: list(store.batches()),
         lambda store: store.put(NAME, DATA),
@@ -139,13 +148,70 @@ def test_a_folder_that_others_may_enter_is_refused(tmp_path: Path) -> None:
         lambda store: store.put_all({NAME: DATA}, lambda done: None),
     ],
 )
-def test_a_lost_disk_is_a_store_error(tmp_path: Path, use) -> None:
+def test_a_lost_disk_is_a_store_error(tmp_path: Path, use, left) -> None:
     """A service's background tasks survive that error, so it can still serve records from the replicas."""
     store = DirectoryStore(tmp_path / "vault")
+    store.put(NAME, DATA)
     shutil.rmtree(tmp_path / "vault")
-    (tmp_path / "vault").touch()  # Otherwise a write would create the folders again.
-    with pytest.raises(StoreError, match=str(tmp_path)):
+    left(tmp_path / "vault")
+    before = list(tmp_path.rglob("*"))
+    with pytest.raises(StoreError, match=str(tmp_path)) as failed:
         use(store)
+    assert list(tmp_path.rglob("*")) == before, "no folder is created again"
+    assert "vault repair" not in str(failed.value), "exports, copies and handover folders are not repaired that way"
+
+
+@pytest.mark.parametrize("method", ["get", "has", "delete"])
+def test_a_failing_disk_is_a_store_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+    store = DirectoryStore(tmp_path / "vault")
+    store.put(NAME, DATA)
+    break_disk(monkeypatch, tmp_path / "vault", "open", "stat", "listdir")
+    with pytest.raises(StoreError, match=f"{os.strerror(errno.EIO)}.*check the folder and its disk"):
+        getattr(store, method)(NAME)
+
+
+def test_a_store_that_cannot_be_created_is_a_store_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    break_disk(monkeypatch, tmp_path / "vault", "mkdir")
+    with pytest.raises(StoreError, match=os.strerror(errno.EIO)):
+        DirectoryStore(tmp_path / "vault")
+
+
+@pytest.mark.parametrize("name", [NAME, BATCH], ids=["object", "manifest"])
+def test_a_name_that_a_sound_store_lacks_is_absent(tmp_path: Path, name: bytes) -> None:
+    store = DirectoryStore(tmp_path / "new" / "vault")
+    store.delete(name)
+    assert not store.has(name)
+    with pytest.raises(Rejected, match="E_NOT_FOUND"):
+        store.get(name)
+
+
+def test_a_deletion_fails_while_a_temporary_copy_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store, left = DirectoryStore(tmp_path / "vault"), tmp_path / "vault" / "manifests" / f".{BATCH.hex()}.0123"
+    left.write_bytes(DATA)
+    break_disk(monkeypatch, left, "unlink")
+    with pytest.raises(StoreError):
+        store.delete(BATCH)
+
+
+def test_an_object_that_others_may_read_is_not_blamed_on_the_disk(tmp_path: Path) -> None:
+    store = DirectoryStore(tmp_path / "vault")
+    store.put(BATCH, DATA)
+    (tmp_path / "vault" / "manifests" / BATCH.hex()).chmod(0o644)
+    with pytest.raises(ConfigError, match="chmod 600"):
+        store.get(BATCH)
+
+
+def test_a_running_store_works_again_once_its_lost_folder_is_restored(tmp_path: Path) -> None:
+    """`vault repair --restore` opens the store in its own process, while the service keeps running."""
+    running = DirectoryStore(tmp_path / "vault")
+    running.put(NAME, DATA)
+    shutil.rmtree(tmp_path / "vault")
+    with pytest.raises(StoreError):
+        running.put(NAME, DATA)
+    DirectoryStore(tmp_path / "vault").put(BATCH, DATA)
+    running.put(NAME, DATA)
+    assert (running.get(NAME), running.get(BATCH)) == (DATA, DATA)
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*") if path.is_dir()} == {0o700}
 
 
 def test_a_closed_progress_pipe_is_not_blamed_on_the_disk(tmp_path: Path) -> None:

@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError, Unavailable
 from p2pledger.vault import objects
 from p2pledger.vault.connection import open_vault
 from p2pledger.vault.objects import DirectoryStore
 from p2pledger.vault.wire import GetObject, ObjectReply
 from tests.attack import Without
 from tests.network.stage import CHAIN, member
-from tests.unit.vault.stage import NAMES, Holder, organisation, replicas
+from tests.unit.vault.stage import NAMES, Holder, break_disk, organisation, replicas
 
 CONTENTS = [b"sealed record %d" % number for number in range(20)]
 BATCH = b"b" * 16
@@ -80,6 +80,35 @@ async def test_a_lost_store_is_read_from_the_others_and_restored(
     assert mended.restored == len(EVERYTHING) and mended.lost == []
     assert mended.sent == {"Tal": 1, "See": 0}
     assert list(empty.own.names()) == EVERYTHING and empty.own.get(BATCH) == MANIFEST
+
+
+@pytest.mark.parametrize("fault", ["failing", "unmounted"])
+async def test_a_replica_serves_while_our_disk_can_be_neither_read_nor_written(
+    own: DirectoryStore, tal: Holder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    """F-09: reading needs no copy of our own, but a restore or a deletion must not claim to have worked."""
+    name = sha256(CONTENTS[0])
+    async with tal.up():
+        ours = replicas(own, tal)
+        await ours.keep([name, BATCH])
+        if fault == "failing":
+            break_disk(monkeypatch, tmp_path / "own", "open")
+        else:
+            (tmp_path / "own").rename(tmp_path / "unmounted")
+        with pytest.raises(StoreError):
+            await ours.restore(name)
+        assert (await ours.get(name), await ours.get(BATCH)) == (CONTENTS[0], MANIFEST)
+        with pytest.raises(StoreError):
+            await ours.delete([name])
+
+
+async def test_a_holder_whose_volume_is_unmounted_confirms_no_deletion(own: DirectoryStore, tal: Holder) -> None:
+    async with tal.up():
+        ours = replicas(own, tal)
+        await ours.keep([BATCH])
+        (tal.folder / tal.name).rename(tal.folder / "unmounted")
+        with pytest.raises(Unavailable, match=r"copies may still be there.*Tal.*object store has failed"):
+            await ours.delete([BATCH])
 
 
 async def test_only_when_all_copies_fail_is_a_record_unavailable(
