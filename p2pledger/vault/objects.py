@@ -171,6 +171,7 @@ class DirectoryStore:
                 done(number)  # An OSError from here, such as a closed pipe, is not the disk's.
             with self._on_disk():
                 syncing.close()
+                self._objects.stat()  # `syncfs` succeeds even if the folder has disappeared meanwhile.
 
     def replace(self, name: bytes, data: bytes) -> None:
         with self._noting(name):

@@ -220,3 +220,12 @@ def test_a_closed_progress_pipe_is_not_blamed_on_the_disk(tmp_path: Path) -> Non
 
     with pytest.raises(BrokenPipeError):
         DirectoryStore(tmp_path / "vault").put_all({NAME: DATA}, report)
+
+
+@pytest.mark.parametrize("has_syncfs", [True, False])
+def test_objects_whose_folder_is_lost_before_the_sync_do_not_count_as_stored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_syncfs: bool
+) -> None:
+    monkeypatch.setattr(batch_sync, "_can_use_syncfs", lambda folder: has_syncfs)
+    with pytest.raises(StoreError):
+        DirectoryStore(tmp_path / "vault").put_all({NAME: DATA}, lambda done: shutil.rmtree(tmp_path / "vault"))
