@@ -1,30 +1,70 @@
-"""Keep an erasure from going wrong at the replicas when the custodian's own vault was restored.
+"""Keep an erasure from going wrong when a vault was restored, or its volume is not mounted.
 
 An erasure order is worked out from the custodian's vault, and replica holders do what it says. If the vault lacks a
 batch, they would delete that batch's last manifest. If it has erased the records already, but lost the order, they
-would certify the erasure and keep the records.
+would certify the erasure and keep the records. An unmounted volume looks like an empty store, but its records
+come back, so only the replicas or the operator can say that they are lost.
 """
+
+from collections.abc import Collection
+from contextlib import suppress
 
 import trio
 from msgspec.structs import replace
 
 from p2pledger.custodian.erasure import EraseOrder, ErasureContext, indices_of, is_part_of_record, make_order
 from p2pledger.health.records.erasure import Erasure
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32
+from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import is_content
 from p2pledger.vault.replicas import Replicas
 
 
+async def require_batches(
+    batches: Collection[Bytes16], vault: Vault, replicas: Replicas, lost: Collection[str]
+) -> None:
+    """Raise Unavailable if the vault lacks one of an erasure's batches, and that batch may still exist.
+
+    Without replicas, only the batches in `lost` may be missing. These are ids in hexadecimal.
+    """
+    lacking = [batch for batch in batches if not vault.has_batch(batch)]
+    if lacking and replicas.holders:
+        await _require_lost_everywhere(replicas, lacking)
+    elif unexplained := [batch for batch in lacking if batch.hex() not in lost]:
+        raise Unavailable(
+            f"the vault {vault.store} lacks batch {unexplained[0].hex()}, so its records cannot be deleted. If the "
+            "vault's volume is not mounted, mount it. If the batch is lost for good, add --accept-loss"
+        )
+
+
+def require_mounted_copies(home: Home, owner: bytes) -> None:
+    """Raise Unavailable if the folder for a custodian's copies is empty, like a mount point without its volume.
+
+    A store never leaves its folder empty. A missing folder passes: the member has had no copies, or was restored.
+    """
+    if home.config.vault.store:
+        return
+    for folder in (home.layout.vault_copies, home.layout.vault_copies / owner.hex()):
+        with suppress(OSError):  # Opening the store reports a folder that cannot be read.
+            if not any(folder.iterdir()):
+                raise Unavailable(
+                    f"{folder} is empty, so no copies can be deleted. If its volume is not mounted, mount it. If the "
+                    "copies are lost for good, or you never had any, add --accept-loss"
+                )
+
+
 async def prepare_order(asked: Erasure, context: ErasureContext, replicas: Replicas) -> None:
-    """Ask the replicas about whatever the vault cannot tell, before an erasure begins. Raises Unavailable."""
+    """Ask the replicas about records that the vault has erased already, before an erasure begins.
+
+    Call `require_batches` first. Raises Unavailable.
+    """
     erase_id, papers, vault = asked.request.erase_id, context.papers, context.vault
     if asked.decided is None or not replicas.holders or papers.order(erase_id) or papers.report(erase_id):
         return
     parts = asked.decided.terms.parts
-    if lacking := [part.batch_id for part in parts if not vault.has_batch(part.batch_id)]:
-        await _require_lost_everywhere(replicas, lacking)
-    manifests = [(part, vault.manifest(part.batch_id)) for part in parts if part.batch_id not in lacking]
+    manifests = [(part, vault.manifest(part.batch_id)) for part in parts if vault.has_batch(part.batch_id)]
     is_whole = all(indices_of(part, one) <= {entry.index for entry in one.entries} for part, one in manifests)
     if not is_whole and papers.order_set_aside(erase_id) is None:
         order = await trio.to_thread.run_sync(make_order, vault, context.custodian.box, context.chain, asked)
@@ -37,7 +77,8 @@ async def _require_lost_everywhere(replicas: Replicas, batches: list[Bytes16]) -
     if any(one.held or one.failure for one in holders):
         raise Unavailable(
             f"the vault lacks batch {batches[0].hex()}, and an erasure now could make its other records unreadable at "
-            "the replicas too. Run 'p2pledger vault repair --restore' while all replicas answer, and then this command"
+            "the replicas too. If the vault's volume is not mounted, mount it. Otherwise run 'p2pledger vault repair "
+            "--restore' while all replicas answer, and then this command"
         )
 
 

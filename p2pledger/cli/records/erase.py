@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.erasure import EraseOrder, EraseReport, ErasureContext, ErasureFiles
     from p2pledger.custodian.erasure_recheck import Rechecked
     from p2pledger.health.records.erasure import Erasure
+    from p2pledger.primitives.ids import Bytes16
     from p2pledger.wallet.keyring import Patient
 
 
@@ -46,8 +47,11 @@ erase.add_command(decide)
     is_flag=True,
     help="Compact the node's stores afterwards. The node must be stopped, so pass another member's node with --node.",
 )
+@click.option(
+    "--accept-loss", is_flag=True, help="Go on although a vault without replicas has lost these records for good."
+)
 @with_connection
-def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool) -> None:
+def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool, accept_loss: bool) -> None:
     """Delete the records of an accepted ERASURE from this home's vault and backups.
 
     If the command is interrupted, run it again. Deleted data stays in the free pages of the node's stores until they
@@ -60,7 +64,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.erasure import carry_out, proven_erasure, sign_order
     from p2pledger.custodian.erasure_recheck import LOCK
-    from p2pledger.custodian.erasure_replicas import prepare_order
+    from p2pledger.custodian.erasure_replicas import prepare_order, require_batches
     from p2pledger.custodian.ingest.commit import patient_of
     from p2pledger.custodian.service.database import open_locks
     from p2pledger.node.home.home import write_new
@@ -81,9 +85,13 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
         raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
     context = _erasure_context(connection)
     backups = context.backups.sets()
+    batches, lost = _batches_of(connection, asked, accept_loss)
 
     async def delete() -> None:
-        await prepare_order(asked, context, replicas_of(connection.home(), context.vault))
+        replicas = replicas_of(connection.home(), context.vault)
+        if context.papers.report(erase_id) is None or order_to is not None:  # A signed order names the manifests.
+            await require_batches(batches, context.vault, replicas, lost)
+        await prepare_order(asked, context, replicas)
         async with open_locks(connection.home()).hold(LOCK):
             steps = carry_out(asked, context, patient, now_ms())
             while step := await trio.to_thread.run_sync(next, steps, ""):  # A lost lock stops it between two steps.
@@ -114,6 +122,15 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
 
 
+def _batches_of(connection: Connection, asked: "Erasure", accept_loss: bool) -> "tuple[list[Bytes16], set[str]]":
+    """Return an erasure's batches, and the hexadecimal ids of the batches that the operator has given up."""
+    from p2pledger.custodian.daemon import accepted_as_lost
+
+    assert asked.decided is not None, "a proven erasure is decided"
+    batches = [part.batch_id for part in asked.decided.terms.parts]
+    return batches, {batch.hex() for batch in batches} if accept_loss else accepted_as_lost(connection.home())
+
+
 def _compact(connection: Connection, following: str, is_now: bool) -> None:
     """Compact the stores now, or remind the user to do it. Either way, print the next step in `following`."""
     from p2pledger.cli.node.compact import compacted_stores
@@ -129,8 +146,9 @@ def _compact(connection: Connection, following: str, is_now: bool) -> None:
 @erase.command("replica")
 @ERASURE
 @click.option("--order", "order_file", type=FILE, required=True, help="The erasure order from the custodian.")
+@click.option("--accept-loss", is_flag=True, help="Go on although the folder for the copies is empty.")
 @with_connection
-def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
+def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_loss: bool) -> None:
     """Delete the copies that this home holds for another custodian's ERASURE.
 
     If the command is interrupted, run it again.
@@ -145,8 +163,10 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
         proven_erasure,
         remains,
     )
+    from p2pledger.custodian.erasure_replicas import require_mounted_copies
     from p2pledger.node.home.home import read_bounded
     from p2pledger.primitives.ids import Bytes16, Millis
+    from p2pledger.vault.objects import is_content
 
     organisation = connection.organisation()
 
@@ -158,7 +178,14 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
     chain = connection.founding().chain
     signed = check_order(read_bounded(order_file, 4 * 1024 * 1024), chain, account, asked)
     order, papers = signed.order, _erasure_files(connection)
+    if not accept_loss:
+        require_mounted_copies(connection.home(), asked.custodian)
     copies = copies_of(connection.home(), asked.custodian)
+    if not any(map(is_content, copies.names())):
+        say(
+            f"warning: {copies} has no records of this custodian. If your copies are on a volume that is not mounted, "
+            "mount it and run this command again before you certify"
+        )
     steps = []
     for step in erase_in_replica(signed, copies):
         steps.append(step)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.erasure_replicas import prepare_order
+from p2pledger.custodian.erasure_replicas import prepare_order, require_batches
 from p2pledger.custodian.repair import repair_vault
 from p2pledger.health.records import erasure
 from p2pledger.health.records.erasure import ErasedPart
@@ -74,8 +74,9 @@ async def test_an_erasure_waits_for_a_batch_that_only_the_replica_has(case: Case
     async with see.up():
         copies = replicas(vault.store, see, copies=1, check=vault.can_open)
         with pytest.raises(Unavailable, match="vault repair --restore"):
-            await prepare_order(asked, case.hospital, copies)
+            await require_batches([case.batch_id], vault, copies, {case.batch_id.hex()})
         see.store().delete(case.batch_id)
+        await require_batches([case.batch_id], vault, copies, ())
         await prepare_order(asked, case.hospital, copies)
 
 
