@@ -193,6 +193,9 @@ class Driver:
         While a block is in progress, this does not trigger a turn of its own. Incoming votes will trigger one soon, and
         the transactions would have to wait for that block anyway.
         """
+        if self.engine.is_paused:
+            job.done(_refused_while_paused(job.transactions))
+            return
         self.verifier.ask_submission(job)
         latest_ms = self.now.monotonic_ms + RIDE_ALONG_MS
         if not len(self.engine.pool):
@@ -203,8 +206,8 @@ class Driver:
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         """Pass verified transactions to the engine. `answered` is called with the outcome of each transaction."""
-        if self.engine.is_paused:  # Clients send again after a timeout, so a queue would grow without limit.
-            answered([Rejected(Code.E_BUSY, "this node is waiting for its disk")] * len(transactions))
+        if self.engine.is_paused:
+            answered(_refused_while_paused(transactions))
             return
         self._handed_in.append((transactions, answered))
         self._wake.set()
@@ -498,6 +501,11 @@ class Driver:
         nodes = {member.id.hex(): member.node for member in self.engine.replica.validators.members}
         node = nodes.get(text)
         return next((name for key, name in charters.names.items() if key == node or key.hex() == text), None)
+
+
+def _refused_while_paused(transactions: Sequence[Transaction]) -> list[Rejected]:
+    """Return a refusal for each transaction. Clients send again after a timeout, so a queue would have no limit."""
+    return [Rejected(Code.E_BUSY, "this node is waiting for its disk")] * len(transactions)
 
 
 @dataclass(frozen=True, slots=True)

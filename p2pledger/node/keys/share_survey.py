@@ -64,7 +64,7 @@ class ShareSurvey:
         """Ask the validators, and count their shares. `number` is the id of the request. Raises Unavailable."""
         engine, said = self.engine, dict[NodeId, Holdings | None]()
         if engine.syncer.follows or not engine.is_at_tip:
-            raise Unavailable("this node is an observer or is catching up, so it cannot count key shares")
+            raise Unavailable("this node is an observer or is not up to date, so it cannot count key shares")
         async with trio.open_nursery() as nursery:
             for seat in engine.replica.validators.members:
                 nursery.start_soon(self._ask, seat.node, said)

@@ -264,12 +264,14 @@ async def test_a_node_stops_executing_while_its_state_disk_hangs(
         await trio.lowlevel.checkpoint()
         write()
 
+    def put(nonce):
+        expires = Millis(began_ms + 60_000)
+        return parse(sign(driver.engine.chain, consortium.accounts[0], Nonce(nonce), expires, [Put(b"k", b"v")]))
+
     async def submit(nonces):
         refusals = []
         for nonce in nonces:
-            expires, put = Millis(began_ms + 60_000), Put(b"k", b"v")
-            signed = sign(driver.engine.chain, consortium.accounts[0], Nonce(nonce), expires, [put])
-            driver.hand_in([parse(signed)], refusals.extend)
+            driver.hand_in([put(nonce)], refusals.extend)
             await trio.sleep(1)
         return [refusal and refusal.code for refusal in refusals]
 
@@ -287,6 +289,9 @@ async def test_a_node_stops_executing_while_its_state_disk_hangs(
                 assert await submit(range(1, 9)) == [None] * 5 + [Code.E_BUSY] * 3
             assert [line["transactions"] for line in lines if line["event"] == "state_flush_late"] == [5]
             assert condition() == (False, ["disk_slow"])
+            unverified = []
+            driver.submit(Submission([put(6)], unverified.extend))
+            assert [refusal.code for refusal in unverified] == [Code.E_BUSY]
         await trio.sleep(1)
         assert await submit(range(6, 9)) == [None] * 3
         assert condition() == (True, [])
