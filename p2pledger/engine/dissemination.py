@@ -115,9 +115,10 @@ class Dissemination:
     def refresh_origins(self) -> bool:
         """Update the nodes whose batches we accept, and return whether this node may send batches itself.
 
-        Candidate validators are included, so that they can report ready for a proposal.
+        Candidate validators are included, so that they can report ready for a proposal. A validator that has just left
+        is not, although the state lists it until the new epoch's first block.
         """
-        self.origins = self._voters | validator_set.speakers(self._executor.state)
+        self.origins = self._voters | validator_set.candidates(self._executor.state)
         self.pool.origins = len(self.origins)
         return self._may_send()
 

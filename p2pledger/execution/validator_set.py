@@ -93,6 +93,12 @@ def speakers(state: StateView) -> frozenset[NodeId]:
     return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in _rows(keys.SPEAKER, state))
 
 
+def candidates(state: StateView) -> frozenset[NodeId]:
+    """Return the speakers that are not validators yet."""
+    rows = _rows(keys.SPEAKER, state)
+    return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, one in rows if seat_of(ValidatorId(one), state) is None)
+
+
 def passes(state: StateView) -> dict[NodeId, NodeCredentials]:
     """Return the TLS certificate data of every node that joined after the genesis, including nodes that have left."""
     return {

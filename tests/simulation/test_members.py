@@ -4,8 +4,10 @@ from collections import Counter
 
 import pytest
 
+from p2pledger.chain.genesis import Parameters
 from p2pledger.sim import members
 from p2pledger.sim.plan import Plan, draw
+from p2pledger.sim.world import World
 from tests.seeded.membership import CAMPAIGN, NODES, run_seed
 
 pytestmark = pytest.mark.slow
@@ -28,3 +30,14 @@ def test_a_plan_with_changes_is_the_same_when_it_is_read_again() -> None:
         plan = draw(seed, NODES, members.PROFILE)
         assert plan.changes or plan.mishaps
         assert Plan.from_json(plan.to_json()) == plan
+
+
+def test_a_validator_that_has_left_makes_no_batches_while_the_chain_is_quiet() -> None:
+    """The state lists it until the next block. Nobody would order its batches then, so it must forward instead."""
+    world = World(0, 5, parameters=Parameters(heartbeat_ms=0))
+    world.run_until(1_000)
+    members.adopt(world, (0, 1, 2, 3), by=0)
+    world.run_until(6_000)
+    engines = [node.engine for node in world.nodes]
+    assert [(one.replica.epoch, one.executor.last.epoch) for one in engines] == [(1, 0)] * 5
+    assert [one.admission.has_seat for one in engines] == [True, True, True, True, False]
