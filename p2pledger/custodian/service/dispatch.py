@@ -92,6 +92,7 @@ from p2pledger.vault.custodian_wire import (
     ProposedReply,
     ProposeEnd,
     ProposeUpstreamConsent,
+    ReaderReply,
     ReviseRecord,
     ShowAccess,
     ShowSummary,
@@ -272,7 +273,7 @@ class CustodianDispatcher:
             case FindIdentifier():
                 return IdentifierReply(await trio.to_thread.run_sync(self._people.name, request.system, request.pid))
             case DescribeReader():
-                return await self._readers.describe(request.account)
+                return await self._reader(request.account)
             case ShowAccess():
                 return await self._readers.access(request)
             case ListIdentifiers():
@@ -414,6 +415,13 @@ class CustodianDispatcher:
             await self._proposals.settle(other.pid)
         names = await self._cards.names(other.pid for _, other in held.merged)
         return ConsentsDescription(patient, details, held.enforces_restrictions, held.is_deceased, names)
+
+    async def _reader(self, account: AccountKey) -> ReaderReply:
+        """Describe a reader. A gateway sends their journalled accesses once they are known, so wait for their role."""
+        reader = await self._readers.describe(account)
+        if not reader.roles and await self.staff.is_registering(account):
+            raise Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
+        return reader
 
     async def _chart(self, pid: Bytes16) -> ChartReply:
         """Describe a chart. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""

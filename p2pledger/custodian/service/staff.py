@@ -117,6 +117,11 @@ class Staff:
     async def _is_deferred(self, subject: str) -> bool:
         return bool(await trio.to_thread.run_sync(self.tables.get, WAITING, subject.encode()))
 
+    async def is_registering(self, account: AccountKey) -> bool:
+        """Return whether this key's deferred registration, which ends with a credential, is unfinished."""
+        drafts = await trio.to_thread.run_sync(lambda: [draft for _, draft in self.tables.all(WAITING) if draft])
+        return any(Draft.load(draft.decode()).body.sender == account for draft in drafts)
+
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
         while True:

@@ -209,6 +209,14 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     assert (len(journal), place.log("ann")) == (1, [])
     custodian = ledger.as_account(setup.account)
     directory = staff.Staff(lambda: custodian, lambda: setup, place.tables, place.folder / "staff.csv")
+    issue = staff.StaffCredentials.issue_or_renew
+
+    async def issue_after_a_round(*arguments):
+        """The person is registered by now, but the chain would deny a reader without a role."""
+        await send_once(place.running.directory.custodian, ledger, journal)
+        return await issue(*arguments)
+
+    monkeypatch.setattr(staff.StaffCredentials, "issue_or_renew", issue_after_a_round)
     await directory.load_deferred()
     await directory.submit_deferred()
     await send_once(place.running.directory.custodian, ledger, journal)
