@@ -116,9 +116,11 @@ class Dissemination:
         """Update the nodes whose batches we accept, and return whether this node may send batches itself.
 
         Candidate validators are included, so that they can report ready for a proposal. A validator that has just left
-        is not, although the state lists it until the new epoch's first block.
+        is in the state until the new epoch's first block. It makes no batches then, because that block would strand
+        them, but we accept its batches because nodes of release 0.3.0 do make them.
         """
-        self.origins = self._voters | validator_set.candidates(self._executor.state)
+        state = self._executor.state
+        self.origins = self._voters | validator_set.candidates(state) | (validator_set.speakers(state) - {self._me})
         self.pool.origins = len(self.origins)
         return self._may_send()
 
