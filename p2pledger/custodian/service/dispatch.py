@@ -418,9 +418,15 @@ class CustodianDispatcher:
 
     async def _reader(self, account: AccountKey) -> ReaderReply:
         """Describe a reader. A gateway sends their journalled accesses once they are known, so wait for their role."""
-        reader = await self._readers.describe(account)
+        incomplete = Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
+        try:
+            reader = await self._readers.describe(account)
+        except Rejected as error:
+            if error.code is Code.E_SUSPENDED and await self.staff.is_registering(account):  # They have returned.
+                raise incomplete from error
+            raise
         if not reader.roles and await self.staff.is_registering(account):
-            raise Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
+            raise incomplete
         return reader
 
     async def _chart(self, pid: Bytes16) -> ChartReply:

@@ -119,8 +119,11 @@ class Staff:
 
     async def is_registering(self, account: AccountKey) -> bool:
         """Return whether this key's deferred registration, which ends with a credential, is unfinished."""
-        drafts = await trio.to_thread.run_sync(lambda: [draft for _, draft in self.tables.all(WAITING) if draft])
-        return any(Draft.load(draft.decode()).body.sender == account for draft in drafts)
+
+        def senders() -> set[AccountKey]:
+            return {Draft.load(draft.decode()).body.sender for _, draft in self.tables.all(WAITING) if draft}
+
+        return account in await trio.to_thread.run_sync(senders)
 
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""

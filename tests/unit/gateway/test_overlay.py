@@ -6,10 +6,12 @@ import re
 import httpx2
 import pytest
 
+from p2pledger.client.drafts import Draft
 from p2pledger.custodian.service import staff
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.journal.sender import send_once
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import Millis, Nonce
 from tests.unit.gateway.place import Place, ids, observation
 
 HIV = {"meta": {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}}
@@ -221,6 +223,27 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     await directory.submit_deferred()
     await send_once(place.running.directory.custodian, ledger, journal)
     assert ([line.decision for line in place.log("ann")], len(journal), journal.contradicted) == ([0], 0, 0)
+
+
+@pytest.mark.slow
+async def test_a_suspended_reader_who_has_returned_counts_as_unknown_until_the_chain_has_resumed_them(
+    place: Place,
+) -> None:
+    """Otherwise the gateway would send the accesses that it has journalled for them, and the chain would deny those."""
+    place.patient("ann", observation("pulse"))
+    await place.get("Observation?patient=ann")
+    custodian, setup = place.running.ledger.as_account(place.organisation.account), place.organisation
+    directory = staff.Staff(lambda: custodian, lambda: setup, place.tables, place.folder / "staff.csv")
+    place.staff("clerk,clerk,", "audit,auditor,")
+    assert await directory.check() == 1
+    keys = place.setup.staff_keys().of(place.setup.config.tokens.issuer, "dr-weber")
+    account, registration = keys.account, keys.registration("practitioner", bytes(32))
+    draft = Draft.new(custodian.founding.chain, account, Nonce(1), Millis(place.chain.now_ms), [registration], [])
+    for deferred, code in ((b"", Code.E_SUSPENDED), (draft.dump().encode(), Code.E_UNKNOWN_ACTOR)):
+        place.tables.put(staff.WAITING, {b"dr-weber": deferred})
+        with pytest.raises(Rejected) as refusal:
+            await place.running.directory.custodian.reader(account)
+        assert refusal.value.code is code
 
 
 async def test_what_the_chain_denies_afterwards_is_kept_for_the_privacy_officer(place: Place) -> None:

@@ -49,7 +49,9 @@ async def send_always(
             if await journal.has_any():
                 async with journal.turn():
                     decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
-            elif decisions.is_degraded:
+                continue
+            known.clear()  # A reader's credential may lapse before the next outage.
+            if decisions.is_degraded:
                 with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
                     await ledger.status()
                     decisions.is_degraded = False
