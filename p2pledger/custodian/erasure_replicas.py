@@ -27,12 +27,15 @@ async def require_batches(
 ) -> None:
     """Raise Unavailable if the vault lacks one of an erasure's batches, and that batch may still exist.
 
-    Without replicas, only the batches in `lost` may be missing. These are ids in hexadecimal.
+    Without replicas, or if the vault is as empty as an unmounted one, only the batches in `lost` may be missing. These
+    are ids in hexadecimal.
     """
     lacking = [batch for batch in batches if not vault.has_batch(batch)]
     if lacking and replicas.holders:
         await _require_lost_everywhere(replicas, lacking)
-    elif unexplained := [batch for batch in lacking if batch.hex() not in lost]:
+        if any(vault.batches()):
+            return
+    if unexplained := [batch for batch in lacking if batch.hex() not in lost]:
         raise Unavailable(
             f"the vault {vault.store} lacks batch {unexplained[0].hex()}, so its records cannot be deleted. If the "
             "vault's volume is not mounted, mount it. If the batch is lost for good, add --accept-loss"

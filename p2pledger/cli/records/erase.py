@@ -47,9 +47,7 @@ erase.add_command(decide)
     is_flag=True,
     help="Compact the node's stores afterwards. The node must be stopped, so pass another member's node with --node.",
 )
-@click.option(
-    "--accept-loss", is_flag=True, help="Go on although a vault without replicas has lost these records for good."
-)
+@click.option("--accept-loss", is_flag=True, help="Go on although the vault has lost these records for good.")
 @with_connection
 def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool, accept_loss: bool) -> None:
     """Delete the records of an accepted ERASURE from this home's vault and backups.

@@ -2,9 +2,12 @@
 
 import shutil
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from p2pledger.cli.records import erase
+from p2pledger.custodian import daemon
 from p2pledger.custodian import erasure as steps
 from p2pledger.custodian.daemon import copies_of
 from p2pledger.primitives.errors import StoreError
@@ -83,3 +86,20 @@ def test_a_holder_refuses_a_bare_mount_point_and_is_warned_if_it_has_no_copies(c
     assert "warning" not in run(*replica).stderr and not copies.has(gone)
     shutil.rmtree(folder)
     assert "has no records" in run(*replica).stderr, "as after 'member restore'"
+
+
+def test_a_replica_that_lacks_the_batch_does_not_show_that_it_is_lost(custodian, monkeypatch):
+    """It may never have had the batch."""
+    holder, erasure = SimpleNamespace(held=0, failure=""), custodian.decide()
+
+    async def audit(*_):
+        return [None, holder]
+
+    monkeypatch.setattr(daemon, "replicas_of", lambda *_: SimpleNamespace(holders=[holder], audit=audit))
+    monkeypatch.setattr(erase, "_erase_copies", lambda *_: None)
+    with unmounted(custodian.folders[0]):
+        assert "mount it" in said(custodian.run("erase", "run", erasure, expect=75))
+        custodian.run("erase", "run", erasure, "--accept-loss")
+        holder.failure, order = "unreachable", custodian.town.file("order")
+        custodian.run("erase", "run", erasure, "--accept-loss", "--order-to", order, expect=75)
+    assert not order.exists(), "a holder that does not answer may have the batch's last manifest"

@@ -76,6 +76,9 @@ async def test_an_erasure_waits_for_a_batch_that_only_the_replica_has(case: Case
         with pytest.raises(Unavailable, match="vault repair --restore"):
             await require_batches([case.batch_id], vault, copies, {case.batch_id.hex()})
         see.store().delete(case.batch_id)
+        with pytest.raises(Unavailable, match="mount it"):
+            await require_batches([case.batch_id], vault, copies, ())
+        vault.store.put(bytes(16), b"another batch, which shows that the volume is mounted")
         await require_batches([case.batch_id], vault, copies, ())
         await prepare_order(asked, case.hospital, copies)
 
