@@ -71,11 +71,12 @@ from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
 from p2pledger.vault.copies import Copies
 from p2pledger.vault.custodian_wire import CustodianRequest
-from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore, is_content
+from p2pledger.vault.objects import CorruptObject, ObjectStore, is_content
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.privacy_wire import AccessScope
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, settings_for, vault_port
+from p2pledger.vault.volumes import mark_volumes, open_store
 from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
@@ -103,7 +104,7 @@ def own_store(home: Home) -> ObjectStore:
     vault = home.config.vault
     if vault.store:
         return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region)
-    return DirectoryStore(home.layout.vault)
+    return open_store(home.layout.vault)
 
 
 def own_vault(home: Home, custodian: Custodian, progress: Progress = silent, patience_s: float = math.inf) -> Vault:
@@ -132,7 +133,7 @@ def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
     """
     if home.config.vault.store:
         return _part_of_bucket(home, f"copies/{owner.hex()}")
-    return DirectoryStore(home.layout.vault_copies / owner.hex())
+    return open_store(home.layout.vault_copies, home.layout.vault_copies / owner.hex())
 
 
 def holders_of(home: Home) -> list[VaultAddress]:
@@ -293,6 +294,8 @@ class VaultProcess:
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled, reporting the bound ports through `task_status`. Raises ConfigError or StoreError."""
+        copies = self.home.layout.vault_copies  # These stores are opened only when their custodian calls.
+        mark_volumes(copies, *(copies / owner.hex() for owner in set(self.members.values())))
         registry = CollectorRegistry()
         service, facts, restores = self.service, self._upkeep.facts, self._restores
         registry.register(

@@ -77,12 +77,16 @@ async def prepare_order(asked: Erasure, context: ErasureContext, replicas: Repli
 
 async def _require_lost_everywhere(replicas: Replicas, batches: list[Bytes16]) -> None:
     _, *holders = await replicas.audit((), 0, batches)
-    if any(one.held or one.failure for one in holders):
+    risk = (
+        f"the vault lacks batch {batches[0].hex()}, and an erasure now could make its other records unreadable at the "
+        "replicas too. If the vault's volume is not mounted, mount it"
+    )
+    if any(one.held for one in holders):
         raise Unavailable(
-            f"the vault lacks batch {batches[0].hex()}, and an erasure now could make its other records unreadable at "
-            "the replicas too. If the vault's volume is not mounted, mount it. Otherwise run 'p2pledger vault repair "
-            "--restore' while all replicas answer, and then this command"
+            f"{risk}. Otherwise run 'p2pledger vault repair --restore' while all replicas answer, and then this command"
         )
+    if failures := [one.failure for one in holders if one.failure]:
+        raise Unavailable(f"{risk}. Otherwise run this command again when all replicas answer. {'; '.join(failures)}")
 
 
 async def _only_at_replicas(order: EraseOrder, context: ErasureContext, replicas: Replicas) -> list[Bytes32]:

@@ -124,12 +124,17 @@ class DirectoryStore:
     calls raise StoreError: the objects may come back, so they are neither absent nor deleted.
     """
 
-    def __init__(self, root: Path) -> None:
-        """Create the folders if necessary. Raises ConfigError if they are not private to this user, or StoreError."""
-        self._root = root
+    def __init__(self, root: Path, why_unusable: Callable[[], str] = lambda: "") -> None:
+        """Create the folders if necessary. Raises ConfigError if they are not private to this user, or StoreError.
+
+        While `why_unusable` returns a reason, nothing is created, and every call raises StoreError with that reason.
+        """
+        self._root, self._why_unusable = root, why_unusable
         self._left: dict[Path, frozenset[str]] = {}
         """For each folder that we have written to, the names that had temporary files left over from a crash."""
         self.arrivals = FileLog(root / "arrivals.1", self._manifests)
+        if why_unusable():
+            return
         with self._on_disk():
             for folder in (root, self._objects, self._manifests):
                 make_private_folder(folder)
@@ -174,7 +179,7 @@ class DirectoryStore:
                 self._objects.stat()  # `syncfs` succeeds even if the folder has disappeared meanwhile.
 
     def replace(self, name: bytes, data: bytes) -> None:
-        with self._noting(name):
+        with self._on_disk(), self._noting(name):
             self._write(self._path(name), checked(name, data))
 
     def get(self, name: bytes) -> bytes:
@@ -225,6 +230,8 @@ class DirectoryStore:
     @contextmanager
     def _on_disk(self) -> Iterator[None]:
         """Report a lost or failing disk as StoreError, which a service survives."""
+        if reason := self._why_unusable():
+            raise StoreError(reason)
         try:
             yield
         except OSError as error:

@@ -13,6 +13,7 @@ from p2pledger.custodian.daemon import copies_of
 from p2pledger.primitives.errors import StoreError
 from tests.unit.cli.test_erase_after_restore import hospital  # noqa: F401
 from tests.unit.cli.town import NAMES, run, said
+from tests.unit.vault.test_volumes import Volume
 
 pytestmark = pytest.mark.slow
 
@@ -101,5 +102,23 @@ def test_a_replica_that_lacks_the_batch_does_not_show_that_it_is_lost(custodian,
         assert "mount it" in said(custodian.run("erase", "run", erasure, expect=75))
         custodian.run("erase", "run", erasure, "--accept-loss")
         holder.failure, order = "unreachable", custodian.town.file("order")
-        custodian.run("erase", "run", erasure, "--accept-loss", "--order-to", order, expect=75)
+        refusal = custodian.run("erase", "run", erasure, "--accept-loss", "--order-to", order, expect=75)
+        assert "again when all replicas answer. unreachable" in said(refusal)
     assert not order.exists(), "a holder that does not answer may have the batch's last manifest"
+
+
+def test_no_erase_command_succeeds_without_a_known_volume(custodian, monkeypatch):
+    """Not even if the operator accepts a loss, because the records are not lost."""
+    town, erasure, order = custodian.town, custodian.decide(), custodian.town.file("order")
+    holder = town.homes[1]
+    vault, copies = Volume(custodian.folders[0], monkeypatch), Volume(holder.layout.vault_copies, monkeypatch)
+    copies_of(holder, town.homes[0].card.organisation)
+    custodian.run("erase", "recheck")
+    with vault.unmounted():
+        for command in (["recheck"], ["run", erasure, "--accept-loss"]):
+            assert f"volume of {vault.folder}" in said(custodian.run("erase", *command, expect=1))
+    custodian.run("erase", "run", erasure, "--order-to", order)
+    as_holder = town.as_organisation(NAMES[1])
+    with copies.unmounted():
+        refusal = run("erase", "replica", erasure, "--order", order, "--accept-loss", *as_holder, expect=1)
+        assert f"volume of {copies.folder}" in said(refusal)

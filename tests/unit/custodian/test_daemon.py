@@ -40,13 +40,23 @@ from p2pledger.storage.address_book import update_address_book
 from p2pledger.storage.files import put_private
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.objects import DirectoryStore
-from p2pledger.vault.wire import Done, FetchRecords, GetObject, ListNames, NamesReply, ObjectReply, PutObject
+from p2pledger.vault.wire import (
+    DeleteObject,
+    Done,
+    FetchRecords,
+    GetObject,
+    ListNames,
+    NamesReply,
+    ObjectReply,
+    PutObject,
+)
 from tests.alerts import shows
 from tests.s3 import BUCKET, serving
 from tests.unit.custodian.test_ingest import CUSTODIAN
 from tests.unit.execution.ledger import id16
 from tests.unit.health.charts import Chart
 from tests.unit.node.test_home import consortium
+from tests.unit.vault.test_volumes import Volume
 
 DATA = b"a sealed record"
 REF = RecordRef(id16("batch"), 0)
@@ -207,6 +217,26 @@ async def test_members_keep_copies_and_readers_only_fetch(roots: list[Path]) -> 
         nursery.cancel_scope.cancel()
     assert DirectoryStore(roots[0] / "vault-copies" / member.card.organisation.hex()).has(sha256(DATA))
     assert list(own_store(home).names()) == []
+
+
+async def test_a_service_without_its_volumes_runs_and_confirms_nothing(roots: list[Path], monkeypatch) -> None:
+    home, member = Home.load(roots[0], ANY), Home.load(roots[1], {})
+    vault, copies = Volume(home.layout.vault, monkeypatch), Volume(home.layout.vault_copies, monkeypatch)
+
+    async def serve(*questions) -> None:
+        process = process_of(home)
+        async with process._node.reached(), trio.open_nursery() as nursery:
+            address = VaultAddress("first", "127.0.0.1", (await nursery.start(process.run))["vault"], home.node)
+            async with open_vault(address, member.keys.node, home.founding.chain) as connection:
+                for question in questions:
+                    with pytest.raises(Unavailable, match="object store has failed"):
+                        await connection.ask(question, Done)
+            nursery.cancel_scope.cancel()
+
+    await serve()  # No custodian has to call for the volume to become known.
+    with vault.unmounted(), copies.unmounted():
+        await serve(PutObject(sha256(DATA), DATA), DeleteObject(sha256(DATA)))
+        assert not list(copies.folder.iterdir()) and not list(vault.folder.glob("*/"))
 
 
 async def test_a_restored_service_raises_the_alert_while_it_cannot_ask_the_chain(roots: list[Path]) -> None:
