@@ -1,0 +1,106 @@
+"""The task that sends the journal, run one round at a time."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from p2pledger.chain.transaction import parse
+from p2pledger.client.drafts import Draft
+from p2pledger.gateway.disclosure.journal import sender
+from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
+from p2pledger.gateway.people.staff_keys import StaffKeys
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, ChainId, Millis, Nonce
+from p2pledger.wallet.consents import request_access
+from tests.unit.gateway.stores import PID, stores_in
+
+CHAIN = ChainId(bytes(32))
+READER = StaffKeys(bytes(32), bytes(16)).of("https://idp.example", "dr-weber")
+
+
+class SteppedJournal(Journal):
+    """Stops the sender at the start of each round, until the test asks for that round."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(stores_in(folder))
+        self._start, self._started = trio.open_memory_channel[None](0)
+        self._finish, self._finished = trio.open_memory_channel[None](0)
+        self._is_in_round = False
+
+    async def drain_spool(self) -> None:
+        if self._is_in_round:
+            await self._finish.send(None)
+        await self._started.receive()
+        self._is_in_round = True
+        await super().drain_spool()
+
+    async def run_round(self) -> None:
+        await self._start.send(None)
+        await self._finished.receive()
+
+
+class Custodian:
+    """A custodian service whose patients are all enrolled."""
+
+    is_reader_registered = True
+
+    async def waiting_patients(self, pids: Sequence[bytes]) -> set[bytes]:
+        return set()
+
+    async def reader(self, account: AccountKey) -> None:
+        if not self.is_reader_registered:
+            raise Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
+
+
+class Ledger:
+    """Notes the nonces that it is sent, and decides nothing."""
+
+    def __init__(self) -> None:
+        self.time = SimpleNamespace(now_ms=lambda: 0)
+        self.nonces: list[int] = []
+
+    async def send_all(self, transactions: Sequence[bytes]) -> list[Unavailable]:
+        self.nonces += [parse(data).body.nonce for data in transactions]
+        return [Unavailable("no quorum") for _ in transactions]
+
+    async def status(self) -> None:
+        pass
+
+
+def access(nonce: int) -> JournalEntry:
+    """Return an access that was shown while the reader's registration was deferred."""
+    request = request_access(READER, CHAIN, pid=PID, compartments=[bytes(16)], purpose="TREAT", not_after_ms=1)
+    draft = Draft.new(CHAIN, READER.account, Nonce(nonce), Millis(1), [request])
+    return JournalEntry(parse(draft.signed(READER.signing).transaction().data), is_shown=True, is_sendable=False)
+
+
+async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They may have left and returned meanwhile, and the chain would deny their accesses until it has resumed them."""
+    monkeypatch.setattr(sender, "SEND_AGAIN_S", 0)
+    journal, custodian, ledger = SteppedJournal(tmp_path), Custodian(), Ledger()
+    parts: tuple[Any, ...] = custodian, ledger, journal, SimpleNamespace(is_degraded=False)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sender.send_always, *parts)
+        await journal.keep([access(2)])
+        await journal.run_round()
+        assert ledger.nonces == [2]
+
+        backlog = await journal.backlog()  # The first outage ends, and another gateway empties the journal.
+        await backlog.drop(backlog.entries)
+        await journal.run_round()
+
+        custodian.is_reader_registered = False
+        await journal.keep([access(3)])
+        await journal.run_round()
+        assert ledger.nonces == [2]
+
+        custodian.is_reader_registered = True
+        await journal.run_round()
+        assert ledger.nonces == [2, 3]
+        nursery.cancel_scope.cancel()
