@@ -41,3 +41,5 @@ def test_a_validator_that_has_left_makes_no_batches_while_the_chain_is_quiet() -
     engines = [node.engine for node in world.nodes]
     assert [(one.replica.epoch, one.executor.last.epoch) for one in engines] == [(1, 0)] * 5
     assert [one.admission.has_seat for one in engines] == [True, True, True, True, False]
+    leaver = world.consortium.nodes[4].public
+    assert [leaver in one._batches.origins for one in engines] == [True, True, True, True, False], "0.3.0 makes them"

@@ -418,16 +418,9 @@ class CustodianDispatcher:
 
     async def _reader(self, account: AccountKey) -> ReaderReply:
         """Describe a reader. A gateway sends their journalled accesses once they are known, so wait for their role."""
-        incomplete = Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
-        try:
-            reader = await self._readers.describe(account)
-        except Rejected as error:
-            if error.code is Code.E_SUSPENDED and await self.staff.is_registering(account):  # They have returned.
-                raise incomplete from error
-            raise
-        if not reader.roles and await self.staff.is_registering(account):
-            raise incomplete
-        return reader
+        if await self.staff.is_registering(account):  # They are new, have returned, or have another role.
+            raise Rejected(Code.E_UNKNOWN_ACTOR, "this reader's registration is not complete yet")
+        return await self._readers.describe(account)
 
     async def _chart(self, pid: Bytes16) -> ChartReply:
         """Describe a chart. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""

@@ -20,6 +20,7 @@ from tests.unit.gateway.stores import PID, stores_in
 
 CHAIN = ChainId(bytes(32))
 READER = StaffKeys(bytes(32), bytes(16)).of("https://idp.example", "dr-weber")
+OTHER = StaffKeys(bytes(32), bytes(16)).of("https://idp.example", "dr-lang")
 
 
 class SteppedJournal(Journal):
@@ -71,11 +72,11 @@ class Ledger:
         pass
 
 
-def access(nonce: int) -> JournalEntry:
-    """Return an access that was shown while the reader's registration was deferred."""
-    request = request_access(READER, CHAIN, pid=PID, compartments=[bytes(16)], purpose="TREAT", not_after_ms=1)
-    draft = Draft.new(CHAIN, READER.account, Nonce(nonce), Millis(1), [request])
-    return JournalEntry(parse(draft.signed(READER.signing).transaction().data), is_shown=True, is_sendable=False)
+def access(nonce: int, reader=READER, is_sendable: bool = False) -> JournalEntry:
+    """Return an access that was shown, by default while the reader's registration was deferred."""
+    request = request_access(reader, CHAIN, pid=PID, compartments=[bytes(16)], purpose="TREAT", not_after_ms=1)
+    draft = Draft.new(CHAIN, reader.account, Nonce(nonce), Millis(1), [request])
+    return JournalEntry(parse(draft.signed(reader.signing).transaction().data), is_shown=True, is_sendable=is_sendable)
 
 
 async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the_next(
@@ -104,3 +105,31 @@ async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the
         await journal.run_round()
         assert ledger.nonces == [2, 3]
         nursery.cancel_scope.cancel()
+
+
+async def test_a_reader_is_checked_again_although_the_journal_has_never_been_empty(tmp_path: Path) -> None:
+    journal, custodian, ledger, known = Journal(stores_in(tmp_path)), Custodian(), Ledger(), set()
+    await journal.keep([access(2), access(7, OTHER, is_sendable=True)])
+    await sender.send_once(custodian, ledger, journal, known)
+    backlog = await journal.backlog()
+    await backlog.drop([one for one in backlog.entries if not one.is_sendable])
+    await sender.send_once(custodian, ledger, journal, known)
+    custodian.is_reader_registered = False
+    await journal.keep([access(3)])
+    await sender.send_once(custodian, ledger, journal, known)
+    assert sorted(ledger.nonces) == [2, 7, 7, 7]
+
+
+@pytest.mark.parametrize("question", ["waiting_patients", "reader"])
+async def test_a_custodian_service_that_is_down_holds_up_only_the_readers_that_it_is_asked_about(
+    tmp_path: Path, question: str
+) -> None:
+    async def fail(_):
+        raise Unavailable("down")
+
+    journal, custodian, ledger = Journal(stores_in(tmp_path)), Custodian(), Ledger()
+    setattr(custodian, question, fail)
+    await journal.keep([access(2), access(3, is_sendable=True), access(7, OTHER, is_sendable=True)])
+    with pytest.raises(Unavailable, match="down"):
+        await sender.send_once(custodian, ledger, journal)
+    assert ledger.nonces == [7]

@@ -10,9 +10,12 @@ from p2pledger.client.drafts import Draft
 from p2pledger.custodian.service import staff
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.health.consent.evaluator import role_handle
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Millis, Nonce
-from tests.unit.gateway.place import Place, ids, observation
+from p2pledger.wallet.consents import Scope, grant_consent
+from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 
 HIV = {"meta": {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}}
 
@@ -244,6 +247,39 @@ async def test_a_suspended_reader_who_has_returned_counts_as_unknown_until_the_c
         with pytest.raises(Rejected) as refusal:
             await place.running.directory.custodian.reader(account)
         assert refusal.value.code is code
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_leases")
+async def test_a_role_that_is_new_in_an_outage_reaches_the_chain_before_the_accesses(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    place.staff("dr-weber,nurse,")
+    place.patient("ann", observation("pulse"))
+    await place.get("Observation?patient=ann")
+    place.staff("dr-weber,physician,")
+    place.chain.now_ms += 25 * HOUR_MS
+    place.chain.tick()
+    place.chain.tick()
+    ann, now_ms = place.people["ann"], place.chain.now_ms
+    terms = role_handle("physician"), (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS
+    grant, card = grant_consent(ann, *terms, kind="role", scope=Scope(labels=()))
+    place.submit(ann, grant)
+    place.tables.put("cards", {ann.did: encode((card.dump(),))})
+    running, setup = place.running, place.organisation
+    await send_once(running.directory.custodian, running.ledger, running.journal)
+    with monkeypatch.context() as patch:
+        patch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+        place.node.is_stuck = True
+        assert ids(await place.get("Observation?patient=ann")) == ["pulse"]
+        place.node.is_stuck = False
+    await send_once(running.directory.custodian, running.ledger, running.journal)
+    custodian = running.ledger.as_account(setup.account)
+    directory = staff.Staff(lambda: custodian, lambda: setup, place.tables, place.folder / "staff.csv")
+    await directory.load_deferred()
+    await directory.submit_deferred()
+    await send_once(running.directory.custodian, running.ledger, running.journal)
+    assert (place.log("ann")[-1].decision, len(running.journal), running.journal.contradicted) == (Code.OK, 0, 0)
 
 
 async def test_what_the_chain_denies_afterwards_is_kept_for_the_privacy_officer(place: Place) -> None:

@@ -50,7 +50,7 @@ async def send_always(
                 async with journal.turn():
                     decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
                 continue
-            known.clear()  # A reader's credential may lapse before the next outage.
+            known.clear()
             if decisions.is_degraded:
                 with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
                     await ledger.status()
@@ -71,25 +71,35 @@ async def send_once(
 ) -> bool:
     """Send all waiting accesses, and return whether the chain answered. Errors of the custodian service propagate.
 
-    `known` collects the readers who are known to be registered. `decisions` signs denials again whose nonces have been
-    used, and `reports` does the same for accesses that the log would otherwise lack.
+    `known` remembers which of the readers with waiting accesses are registered. `decisions` signs denials again whose
+    nonces have been used, and `reports` does the same for accesses that the log would otherwise lack.
     """
     backlog, now_ms = await journal.backlog(), ledger.time.now_ms()
-    everything = await _with_enrolled_patients(custodian, backlog.entries)
-    settlement = _Settlement(custodian, ledger, backlog, decisions, reports)
-    is_done = await settlement.send([one for one in everything if one.transaction.body.expires_ms < now_ms])
-    if backlog.has_shrunk:  # Their replacements go first, or later nonces could be too far ahead.
-        return is_done
-    fresh = [one for one in everything if one.transaction.body.expires_ms >= now_ms]
-    fresh = await _with_registered_readers(custodian, fresh, set() if known is None else known)
-    return await settlement.send(fresh) and is_done
+    settlement, known = _Settlement(custodian, ledger, backlog, decisions, reports), set() if known is None else known
+    known &= {one.transaction.body.sender for one in backlog.entries}  # Their role may change before the next outage.
+    try:
+        expired, fresh = _by_expiry(await _with_enrolled_patients(custodian, backlog.entries), now_ms)
+        fresh = await _with_registered_readers(custodian, fresh, known)
+    except Unavailable:  # The custodian service is down, which must hold up only the readers that it is asked about.
+        unchecked = _unchecked_readers(backlog.entries)
+        others = [one for one in backlog.entries if one.transaction.body.sender not in unchecked]
+        await settlement.send_in_order(*_by_expiry(others, now_ms))
+        raise
+    return await settlement.send_in_order(expired, fresh)
+
+
+def _by_expiry(waiting: Sequence[JournalEntry], now_ms: int) -> tuple[list[JournalEntry], list[JournalEntry]]:
+    """Return the accesses that have expired, and the others."""
+    expired = [one for one in waiting if one.transaction.body.expires_ms < now_ms]
+    return expired, [one for one in waiting if one.transaction.body.expires_ms >= now_ms]
+
+
+def _unchecked_readers(waiting: Sequence[JournalEntry]) -> set[AccountKey]:
+    return {one.transaction.body.sender for one in waiting if not one.is_sendable}
 
 
 async def _with_enrolled_patients(custodian: CustodianClient, waiting: Sequence[JournalEntry]) -> list[JournalEntry]:
-    """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them.
-
-    The custodian service is not asked about those that are known to be sendable, so they are sent while it is down.
-    """
+    """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them."""
     pids = {one.transaction.id: operation_of(one.transaction).pid for one in waiting if not one.is_sendable}
     early = await custodian.waiting_patients([*{*pids.values()}])
     return [one for one in waiting if pids.get(one.transaction.id) not in early]
@@ -100,7 +110,7 @@ async def _with_registered_readers(
 ) -> list[JournalEntry]:
     """Leave out the accesses of readers who signed in during the outage, until they are registered."""
     unregistered = set[AccountKey]()
-    for sender in {one.transaction.body.sender for one in waiting if not one.is_sendable} - known:
+    for sender in _unchecked_readers(waiting) - known:
         try:
             await custodian.reader(sender)
         except Rejected as error:
@@ -122,6 +132,13 @@ class _Settlement:
     reports: LateReports | None
     _logs: dict[bytes, dict[bytes, bool]] = field(default_factory=dict)
     """For each patient whose log was read since the last submission, whether each access in it was allowed."""
+
+    async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> bool:
+        """Settle the expired accesses and then send the fresh ones, and return whether the chain answered."""
+        is_done = await self.send(expired)
+        if self.backlog.has_shrunk:  # Their replacements go first, or later nonces could be too far ahead.
+            return is_done
+        return await self.send(fresh) and is_done
 
     async def send(self, waiting: Sequence[JournalEntry]) -> bool:
         """Submit accesses in batches, and return whether the chain answered for all of them."""
