@@ -20,6 +20,7 @@ from p2pledger.primitives.ids import Bytes16, Bytes32
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import is_content
 from p2pledger.vault.replicas import Replicas
+from p2pledger.vault.volumes import missing_volume
 
 
 async def require_batches(
@@ -45,11 +46,13 @@ async def require_batches(
 def require_mounted_copies(home: Home, owner: bytes) -> None:
     """Raise Unavailable if the folder for a custodian's copies is empty, like a mount point without its volume.
 
-    A store never leaves its folder empty. A missing folder passes: the member has had no copies, or was restored.
+    A store never leaves its folder empty. A missing folder passes: the member has had no copies, or was restored. So
+    does a known mount point, about which the store itself fails with better advice.
     """
-    if home.config.vault.store:
+    folders = (home.layout.vault_copies, home.layout.vault_copies / owner.hex())
+    if home.config.vault.store or missing_volume(*folders):
         return
-    for folder in (home.layout.vault_copies, home.layout.vault_copies / owner.hex()):
+    for folder in folders:
         with suppress(OSError):  # Opening the store reports a folder that cannot be read.
             if not any(folder.iterdir()):
                 raise Unavailable(

@@ -45,6 +45,7 @@ from p2pledger.store.marker import MARKER
 from p2pledger.store.restores import RevisionFile
 from p2pledger.store.settings import Location
 from p2pledger.vault.objects import DirectoryStore
+from p2pledger.vault.volumes import missing_volume
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
@@ -127,6 +128,8 @@ def back_up(
     Raises InvalidInput, ConfigError or StoreError.
     """
     _check_target(home, target, [one.root for one in gateways])
+    if not home.config.vault.store and (reason := missing_volume(home.layout.vault)):
+        raise StoreError(f"{reason}. Until then, 'p2pledger node backup' saves the home without the vault")
     for gateway in gateways:
         require_reachable(gateway.checked().main)
     if home.config.store.url:

@@ -12,6 +12,7 @@ from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.store.checks import StoreReport, examine, reason_and_remedy
+from p2pledger.vault.volumes import marked_volumes, missing_volume
 
 
 async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
@@ -19,6 +20,7 @@ async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) ->
     stores = service_stores(home)
     report = await trio.to_thread.run_sync(examine, stores)
     health = checkup_of(home.card.name, report)
+    await trio.to_thread.run_sync(_check_volumes, health, home)
     if home.config.vault.store:
         await trio.to_thread.run_sync(_check_old_folders, health, home)
     if report.server is not None:
@@ -26,6 +28,14 @@ async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) ->
         if home.organisation_keys is not None:
             await trio.to_thread.run_sync(_check_this_machine, health, home)
     return health
+
+
+def _check_volumes(health: Checkup, home: Home) -> None:
+    """Check that the vault and the copies have the volumes that they had before."""
+    for folder in marked_volumes(home.layout.root, home.layout.vault_copies):
+        if found := missing_volume(folder):
+            reason, _, remedy = found.partition("; ")
+            health.fail(reason, remedy)
 
 
 def _check_old_folders(health: Checkup, home: Home) -> None:

@@ -103,6 +103,7 @@ class FileLog:
 
     def end(self) -> bytes:
         try:
+            self._folder.stat()  # A mount point without its volume must stay empty.
             with open(os.open(self._path, os.O_RDONLY | os.O_CREAT, 0o600), "rb") as file:
                 return b"file %d %d" % (file.seek(0, os.SEEK_END), self._folder_changed_ns())
         except OSError:

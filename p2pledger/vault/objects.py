@@ -127,17 +127,16 @@ class DirectoryStore:
     def __init__(self, root: Path, why_unusable: Callable[[], str] = lambda: "") -> None:
         """Create the folders if necessary. Raises ConfigError if they are not private to this user, or StoreError.
 
-        While `why_unusable` returns a reason, nothing is created, and every call raises StoreError with that reason.
+        While `why_unusable` returns a reason, every call raises StoreError with it, and the opening is put off.
         """
         self._root, self._why_unusable = root, why_unusable
         self._left: dict[Path, frozenset[str]] = {}
         """For each folder that we have written to, the names that had temporary files left over from a crash."""
         self.arrivals = FileLog(root / "arrivals.1", self._manifests)
-        if why_unusable():
-            return
-        with self._on_disk():
-            for folder in (root, self._objects, self._manifests):
-                make_private_folder(folder)
+        self._is_put_off = bool(why_unusable())
+        if not self._is_put_off:
+            with self._on_disk():
+                self._make_folders()
 
     def __repr__(self) -> str:
         return str(self._root)
@@ -233,9 +232,22 @@ class DirectoryStore:
         if reason := self._why_unusable():
             raise StoreError(reason)
         try:
+            if self._is_put_off:
+                self._open_late()
             yield
         except OSError as error:
             raise StoreError(f"{self._root} cannot be used ({write_failure(error)}); {_DISK_ADVICE}") from error
+
+    def _make_folders(self) -> None:
+        for folder in (self._root, self._objects, self._manifests):
+            make_private_folder(folder)
+
+    def _open_late(self) -> None:
+        try:
+            self._make_folders()
+        except ConfigError as error:  # The service is running by now, and must survive.
+            raise StoreError(str(error)) from error
+        self._is_put_off = False
 
     def _require_folder(self, name: bytes) -> None:
         """Raise OSError if a name was not found because the whole store is gone."""

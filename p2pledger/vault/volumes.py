@@ -7,12 +7,14 @@ the folder holds decides nothing: a mount point may still have the files from be
 
 import os
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 
 from p2pledger.primitives.errors import StoreError
 from p2pledger.storage.files import put_private, sync_folder
 from p2pledger.vault.objects import DirectoryStore
+
+_SUFFIX = ".mounted"
 
 
 def open_store(*folders: Path) -> DirectoryStore:
@@ -20,7 +22,7 @@ def open_store(*folders: Path) -> DirectoryStore:
 
     While a volume is missing, nothing is created and the store's calls raise StoreError. Raises like `DirectoryStore`.
     """
-    store = DirectoryStore(folders[-1], partial(_missing_volume, {folder: _marker_of(folder) for folder in folders}))
+    store = DirectoryStore(folders[-1], partial(missing_volume, *folders))
     mark_volumes(*folders)
     return store
 
@@ -34,16 +36,22 @@ def mark_volumes(*folders: Path) -> None:
                 sync_folder(marker.parent)
 
 
-def _missing_volume(markers: dict[Path, Path]) -> str:
-    """Say which folder's volume is missing, or return an empty string."""
-    for folder, marker in markers.items():
-        if os.path.exists(marker) and not os.path.ismount(folder):
+def missing_volume(*folders: Path) -> str:
+    """Say which of the folders is marked but not mounted, and what to do. Return an empty string if none is."""
+    for folder in folders:
+        if os.path.exists(marker := _marker_of(folder)) and not os.path.ismount(folder):
             return (
-                f"the volume of {folder} is not mounted; mount it. If that folder no longer has a volume of its own, "
-                f"delete {marker} and restart the vault service"
+                f"the volume of {folder} is not mounted; if it has the records, mount it. If they have been moved into "
+                f"the folder itself, or are lost, delete {marker} instead"
             )
     return ""
 
 
+def marked_volumes(*parents: Path) -> list[Path]:
+    """Return the marked folders directly below these."""
+    return sorted(marker.with_suffix("") for parent in parents for marker in parent.glob(f"*{_SUFFIX}"))
+
+
+@lru_cache  # Every call of a store asks.
 def _marker_of(folder: Path) -> Path:
-    return folder.with_name(f"{folder.name}.mounted")
+    return folder.with_name(folder.name + _SUFFIX)

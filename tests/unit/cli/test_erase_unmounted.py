@@ -10,6 +10,7 @@ from p2pledger.cli.records import erase
 from p2pledger.custodian import daemon
 from p2pledger.custodian import erasure as steps
 from p2pledger.custodian.daemon import copies_of
+from p2pledger.custodian.member_backup import BackupFolder, back_up
 from p2pledger.primitives.errors import StoreError
 from tests.unit.cli.test_erase_after_restore import hospital  # noqa: F401
 from tests.unit.cli.town import NAMES, run, said
@@ -120,5 +121,15 @@ def test_no_erase_command_succeeds_without_a_known_volume(custodian, monkeypatch
     custodian.run("erase", "run", erasure, "--order-to", order)
     as_holder = town.as_organisation(NAMES[1])
     with copies.unmounted():
-        refusal = run("erase", "replica", erasure, "--order", order, "--accept-loss", *as_holder, expect=1)
-        assert f"volume of {copies.folder}" in said(refusal)
+        for flags in ([], ["--accept-loss"]):
+            refusal = run("erase", "replica", erasure, "--order", order, *flags, *as_holder, expect=1)
+            assert f"volume of {copies.folder}" in said(refusal)
+
+
+def test_a_member_backup_does_not_start_without_the_vaults_volume(custodian, monkeypatch, tmp_path):
+    home, target = custodian.town.homes[0], BackupFolder(tmp_path / "backup", tmp_path / "keys")
+    volume = Volume(home.layout.vault, monkeypatch)
+    daemon.own_store(home)
+    with volume.unmounted(), pytest.raises(StoreError, match=r"not mounted.*node backup"):
+        back_up(home, target, [], 0, lambda _: None, lambda *_: None)
+    assert not target.root.exists()

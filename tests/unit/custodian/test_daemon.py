@@ -26,6 +26,7 @@ from p2pledger.custodian.daemon import (
     replica_holder_names,
     replicas_of,
 )
+from p2pledger.custodian.store_checks import check_store
 from p2pledger.custodian.upkeep import StoreFacts
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.port import ClientCounters
@@ -236,7 +237,12 @@ async def test_a_service_without_its_volumes_runs_and_confirms_nothing(roots: li
     await serve()  # No custodian has to call for the volume to become known.
     with vault.unmounted(), copies.unmounted():
         await serve(PutObject(sha256(DATA), DATA), DeleteObject(sha256(DATA)))
-        assert not list(copies.folder.iterdir()) and not list(vault.folder.glob("*/"))
+        assert not [*copies.folder.iterdir(), *vault.folder.iterdir()]
+        findings = (await check_store(home, None, 0)).findings
+        assert [one.reason for one in findings] == [
+            f"the volume of {one.folder} is not mounted" for one in (vault, copies)
+        ]
+    assert not (await check_store(home, None, 0)).findings
 
 
 async def test_a_restored_service_raises_the_alert_while_it_cannot_ask_the_chain(roots: list[Path]) -> None:

@@ -82,12 +82,17 @@ def test_deleting_the_marker_gives_the_volume_up(tmp_path, monkeypatch):
         assert not marker.exists()
 
 
-def test_a_new_volume_replaces_a_lost_one_without_any_step(tmp_path, monkeypatch):
+def test_a_store_that_was_opened_without_its_volume_starts_on_a_new_one(tmp_path, monkeypatch):
     volume = Volume(tmp_path / "vault", monkeypatch)
     open_store(volume.folder).put(NAME, DATA)
     with volume.unmounted():
-        volume.is_mounted = True
-        assert list(open_store(volume.folder).names()) == []
+        store, volume.is_mounted = open_store(volume.folder), True
+        volume.folder.chmod(0o755)
+        with pytest.raises(StoreError, match="chmod 700"):
+            store.put(BATCH, DATA)
+        volume.folder.chmod(0o700)
+        store.put(BATCH, DATA)
+        assert list(store.names()) == [BATCH]
 
 
 def test_a_plain_folder_gets_no_marker(tmp_path):
