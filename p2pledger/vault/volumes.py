@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from pathlib import Path
 
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.storage.files import put_private, sync_folder
 from p2pledger.vault.objects import DirectoryStore
 
@@ -22,7 +22,10 @@ def open_store(*folders: Path) -> DirectoryStore:
 
     While a volume is missing, nothing is created and the store's calls raise StoreError. Raises like `DirectoryStore`.
     """
-    store = DirectoryStore(folders[-1], partial(missing_volume, *folders))
+    try:
+        store = DirectoryStore(folders[-1], partial(missing_volume, *folders))
+    except ConfigError as error:  # Operators give a mount point to root to protect it, which the advice would undo.
+        raise ConfigError(f"{error}. But if that folder is a mount point without its volume, mount it") from error
     mark_volumes(*folders)
     return store
 
@@ -41,8 +44,8 @@ def missing_volume(*folders: Path) -> str:
     for folder in folders:
         if os.path.exists(marker := _marker_of(folder)) and not os.path.ismount(folder):
             return (
-                f"the volume of {folder} is not mounted; if it has the records, mount it. If they have been moved into "
-                f"the folder itself, or are lost, delete {marker} instead"
+                f"the volume of {folder} is not mounted; mount the volume. But if its records are lost, or have been "
+                f"moved off it, delete {marker} instead, and restart the vault service"
             )
     return ""
 

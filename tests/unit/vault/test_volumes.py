@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.vault.objects import DirectoryStore
 from p2pledger.vault.volumes import open_store
 
@@ -66,6 +66,8 @@ def test_nothing_is_read_or_written_until_the_volume_is_back(tmp_path, monkeypat
             for use in USES:
                 with pytest.raises(StoreError, match=f"the volume of {volume.folder} is not mounted"):
                     use(store)
+        if below != "an old store":
+            assert started.arrivals.end() == b""
         assert contents(tmp_path) == before
     assert running.get(NAME) == started.get(NAME) == DATA
 
@@ -98,3 +100,10 @@ def test_a_store_that_was_opened_without_its_volume_starts_on_a_new_one(tmp_path
 def test_a_plain_folder_gets_no_marker(tmp_path):
     open_store(tmp_path / "vault").put(NAME, DATA)
     assert [path.name for path in tmp_path.iterdir()] == ["vault"]
+
+
+def test_a_mount_point_that_belongs_to_another_user_is_not_only_blamed_on_its_owner(tmp_path, monkeypatch):
+    (tmp_path / "vault").mkdir(mode=0o700)
+    monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
+    with pytest.raises(ConfigError, match=r"chown.*mount point without its volume"):
+        open_store(tmp_path / "vault")
