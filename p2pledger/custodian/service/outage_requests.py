@@ -23,7 +23,7 @@ _Consents: TypeAlias = (
     wire.DescribeChart | wire.DescribeChartOf | wire.ListCards | CheckCard | ListReaderNotes | EffectsRequest
 )
 _Patients: TypeAlias = wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | EnrolmentRequest
-_Staff: TypeAlias = wire.Enrol | wire.FindStaff | wire.CheckStaffList | StaffRequest
+_Staff: TypeAlias = wire.Enrol | wire.FindStaff | wire.DescribeReader | wire.CheckStaffList | StaffRequest
 _Emergencies: TypeAlias = (
     wire.CosignEmergency | wire.KeepSlip | wire.PrepareOpening | wire.OpenSummary | wire.ShowSummary | ReadEmergencyNote
 )

@@ -34,6 +34,8 @@ from p2pledger.wallet.keyring import OrganisationWallet
 
 TABLE = "staff"
 WAITING = "staff to be entered"
+_WAITING_KEYS = "keys of staff to be entered"
+"""The subject of each deferred registration, by its account key. Only `WAITING` says whether it is still deferred."""
 CHECK_EVERY_S = 60.0
 REGISTER_WAIT_S = 7.0
 """How long a staff member's first sign-in waits for their registration, which takes two blocks.
@@ -109,6 +111,7 @@ class Staff:
             raise Unavailable("the chain is unavailable; try again later")
         operation, now_ms = _registration(Draft.load(request.draft), self.wallet), self.ledger().time.now_ms()
         employee = await self._employee(request.subject, now_ms)
+        await trio.to_thread.run_sync(self.tables.put, _WAITING_KEYS, {operation.key: request.subject.encode()})
         await trio.to_thread.run_sync(self.tables.put, WAITING, {request.subject.encode(): request.draft.encode()})
         self._waiting[request.subject] = request.draft
         until_ms, may_break = Millis(now_ms + _DEFERRED_RECHECK_MS), employee.emergency is not None
@@ -119,11 +122,8 @@ class Staff:
 
     async def is_registering(self, account: AccountKey) -> bool:
         """Return whether this key's deferred registration, which ends with a credential, is unfinished."""
-
-        def senders() -> set[AccountKey]:
-            return {Draft.load(draft.decode()).body.sender for _, draft in self.tables.all(WAITING) if draft}
-
-        return account in await trio.to_thread.run_sync(senders)
+        subject = await trio.to_thread.run_sync(self.tables.get, _WAITING_KEYS, account)
+        return subject is not None and await self._is_deferred(subject.decode())
 
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
@@ -147,7 +147,7 @@ class Staff:
                 await self._enrol_now(Enrol(subject, draft))
             except (Refused, Rejected) as error:  # The person is no longer listed, or the draft has expired.
                 log.warning("staff_not_entered", code=error.code.name)
-            await trio.to_thread.run_sync(self.tables.put, WAITING, {subject.encode(): b""})
+            await trio.to_thread.run_sync(self.tables.delete, WAITING, [subject.encode()])
             self._waiting.pop(subject, None)
 
     async def _enrol_now(self, request: Enrol) -> EnrolledReply:

@@ -92,6 +92,7 @@ async def test_a_reader_gets_what_another_machine_has_added_and_not_what_it_has_
         ticket = await ward.allowed(ledger, allergies)
         with pytest.raises(Rejected, match="E_LABEL"):
             await source.fetch(ticket.access_id, ticket.salt, ticket.scope, [secret])
+        assert (await client.reader(PHYSICIAN.account)).roles == ("physician",), "a gateway needs the reader's groups"
         with pytest.raises(Unavailable, match="database is unavailable"):
             await client.details(PID)
 

@@ -133,3 +133,11 @@ async def test_a_custodian_service_that_is_down_holds_up_only_the_readers_that_i
     with pytest.raises(Unavailable, match="down"):
         await sender.send_once(custodian, ledger, journal)
     assert ledger.nonces == [7]
+
+
+async def test_the_accesses_from_before_a_deferred_sign_in_do_not_wait_for_the_new_role(tmp_path: Path) -> None:
+    journal, custodian, ledger = Journal(stores_in(tmp_path)), Custodian(), Ledger()
+    custodian.is_reader_registered = False
+    await journal.keep([access(2, is_sendable=True), access(3), access(4, is_sendable=True)])
+    await sender.send_once(custodian, ledger, journal)
+    assert ledger.nonces == [2]

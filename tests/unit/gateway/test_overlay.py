@@ -242,6 +242,7 @@ async def test_a_suspended_reader_who_has_returned_counts_as_unknown_until_the_c
     keys = place.setup.staff_keys().of(place.setup.config.tokens.issuer, "dr-weber")
     account, registration = keys.account, keys.registration("practitioner", bytes(32))
     draft = Draft.new(custodian.founding.chain, account, Nonce(1), Millis(place.chain.now_ms), [registration], [])
+    place.tables.put(staff._WAITING_KEYS, {account: b"dr-weber"})
     for deferred, code in ((b"", Code.E_SUSPENDED), (draft.dump().encode(), Code.E_UNKNOWN_ACTOR)):
         place.tables.put(staff.WAITING, {b"dr-weber": deferred})
         with pytest.raises(Rejected) as refusal:

@@ -1,5 +1,6 @@
 """Send the journalled accesses as soon as the chain moves again, until the patient's log has each of them."""
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -108,7 +109,7 @@ async def _with_enrolled_patients(custodian: CustodianClient, waiting: Sequence[
 async def _with_registered_readers(
     custodian: CustodianClient, waiting: Sequence[JournalEntry], known: set[AccountKey]
 ) -> list[JournalEntry]:
-    """Leave out the accesses of readers who signed in during the outage, until they are registered."""
+    """Leave out a reader's accesses since their deferred sign-in, until the chain has the role that it gave them."""
     unregistered = set[AccountKey]()
     for sender in _unchecked_readers(waiting) - known:
         try:
@@ -118,7 +119,11 @@ async def _with_registered_readers(
                 unregistered.add(sender)
                 continue
         known.add(sender)
-    return [one for one in waiting if one.transaction.body.sender not in unregistered]
+    held_from = dict[AccountKey, int]()
+    for body in (one.transaction.body for one in waiting if not one.is_sendable):
+        if body.sender in unregistered:
+            held_from[body.sender] = min(body.nonce, held_from.get(body.sender, body.nonce))
+    return [one for one in waiting if one.transaction.body.nonce < held_from.get(one.transaction.body.sender, math.inf)]
 
 
 @dataclass(frozen=True, slots=True)
