@@ -74,4 +74,5 @@ class RecordQuery:
             role_limits=role_limits,
             is_waiting=is_waiting,
             caller=self.caller,
+            has_unknown_groups=member.has_unknown_groups,
         )

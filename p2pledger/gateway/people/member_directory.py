@@ -66,6 +66,8 @@ class Practitioner:
     reader: Reader
     is_waiting: bool = False
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
+    has_unknown_groups: bool = False
+    """Whether the custodian service could not say which groups the person is in."""
 
 
 class _ExpiringCache(Generic[K, V]):
@@ -159,21 +161,19 @@ class MemberDirectory:
             found.until_ms,
             found.may_break_glass,
         )
-        groups = () if found.is_waiting else await self._groups_of(keys, is_changed=is_changed)
-        reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
-        return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting)
+        if not found.is_waiting and (is_changed or not self._groups.get(keys.did)):
+            await self._fetch_groups(keys)
+        groups = self._groups.get(keys.did)
+        reader = Reader(keys.did, keys.organisation, (found.role,), groups or (), may_break_glass=found.may_break_glass)
+        return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting, groups is None)
 
-    async def _groups_of(self, keys: PersonKeys, *, is_changed: bool) -> tuple[bytes, ...]:
-        """Return the groups by which consents and restrictions can name this person.
+    async def _fetch_groups(self, keys: PersonKeys) -> None:
+        """Try to learn the groups by which consents and restrictions can name this person.
 
-        They are fetched again only if the staff list has changed. While they are unknown, only the chain decides about
-        a patient who has named people.
+        While they are unknown, the gateway shows nothing that a restriction on a group could forbid (`Chart`).
         """
-        if is_changed or not self._groups.get(keys.did):
-            with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
-                described = await self.custodian.reader(keys.account)
-                self._groups[keys.did] = described.groups
-        return self._groups.get(keys.did, ())
+        with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
+            self._groups[keys.did] = (await self.custodian.reader(keys.account)).groups
 
     async def _recheck(self, subject: str, keys: PersonKeys, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
