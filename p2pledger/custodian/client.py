@@ -109,7 +109,9 @@ from p2pledger.vault.enrolment_wire import (
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
+    GetStaffGroups,
     GetStaffRevision,
+    StaffGroups,
     StaffReply,
     StaffReport,
     StaffRequest,
@@ -452,6 +454,11 @@ class CustodianClient:
         """Return a value that changes whenever the staff list does, or None if the service is too old for that."""
         reply = await self._ask_if_supported(GetStaffRevision(), StaffRevision)
         return None if reply is None else reply.revision
+
+    async def staff_groups(self, subject: str) -> tuple[bytes, ...] | None:
+        """Return the groups that the staff list gives a person, or None if the service is too old to say."""
+        reply = await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
+        return None if reply is None else reply.groups
 
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """Have the organisation cosign a break-the-glass request. `slip` is the access statement with the reason."""

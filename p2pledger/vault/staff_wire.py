@@ -3,7 +3,7 @@
 from typing import TypeAlias
 
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import Bytes32
+from p2pledger.primitives.ids import Bytes16, Bytes32
 
 
 class DescribeStaff(Record, frozen=True, tag=230):
@@ -12,6 +12,12 @@ class DescribeStaff(Record, frozen=True, tag=230):
 
 class GetStaffRevision(Record, frozen=True, tag=231):
     """Ask whether earlier replies about staff may be out of date. Reply: StaffRevision."""
+
+
+class GetStaffGroups(Record, frozen=True, tag=232):
+    """Ask which groups the staff list gives a person, whether or not the chain has them yet. Reply: StaffGroups."""
+
+    subject: str
 
 
 class StaffValue(Record, frozen=True):
@@ -39,5 +45,11 @@ class StaffRevision(Record, frozen=True, tag=231):
     revision: Bytes32
 
 
-StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision
-StaffReply: TypeAlias = StaffReport | StaffRevision
+class StaffGroups(Record, frozen=True, tag=232):
+    """The groups in the credential that the staff list gives a person."""
+
+    groups: tuple[Bytes16, ...]
+
+
+StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups
+StaffReply: TypeAlias = StaffReport | StaffRevision | StaffGroups

@@ -141,7 +141,7 @@ from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.service import Caller
-from p2pledger.vault.staff_wire import DescribeStaff, StaffRequest
+from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
 from p2pledger.vault.wire import Answer, Done
@@ -241,7 +241,7 @@ class CustodianDispatcher:
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, request)
         if isinstance(request, StaffRequest):
-            return await (self.staff.report() if isinstance(request, DescribeStaff) else self.staff.revision())
+            return await self.staff.answer(request)
         if isinstance(request, PrivacyRequest):
             return await self._privacy.answer(request)
         if isinstance(request, PortalRequest | EffectsRequest):

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import assert_never
 
 import structlog
 import trio
@@ -29,7 +30,16 @@ from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refu
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
-from p2pledger.vault.staff_wire import StaffReport, StaffRevision
+from p2pledger.vault.staff_wire import (
+    DescribeStaff,
+    GetStaffGroups,
+    GetStaffRevision,
+    StaffGroups,
+    StaffReply,
+    StaffReport,
+    StaffRequest,
+    StaffRevision,
+)
 from p2pledger.wallet.keyring import OrganisationWallet
 
 TABLE = "staff"
@@ -111,11 +121,14 @@ class Staff:
             raise Unavailable("the chain is unavailable; try again later")
         operation, now_ms = _registration(Draft.load(request.draft), self.wallet), self.ledger().time.now_ms()
         employee = await self._employee(request.subject, now_ms)
-        await trio.to_thread.run_sync(self.tables.put, _WAITING_KEYS, {operation.key: request.subject.encode()})
+        await self._note_key(request.subject, operation.key)
         await trio.to_thread.run_sync(self.tables.put, WAITING, {request.subject.encode(): request.draft.encode()})
         self._waiting[request.subject] = request.draft
         until_ms, may_break = Millis(now_ms + _DEFERRED_RECHECK_MS), employee.emergency is not None
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
+
+    async def _note_key(self, subject: str, account: bytes) -> None:
+        await trio.to_thread.run_sync(self.tables.put, _WAITING_KEYS, {account: subject.encode()})
 
     async def _is_deferred(self, subject: str) -> bool:
         return bool(await trio.to_thread.run_sync(self.tables.get, WAITING, subject.encode()))
@@ -138,7 +151,10 @@ class Staff:
     async def load_deferred(self) -> None:
         """Load the staff registrations that an earlier run or another service has deferred. Raises StoreError."""
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
-        self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
+        for subject, draft in ((name.decode(), draft.decode()) for name, draft in found if draft):
+            if subject not in self._waiting:  # A service of release 0.3.0 notes no key.
+                await self._note_key(subject, Draft.load(draft).body.sender)
+            self._waiting[subject] = draft
 
     async def submit_deferred(self) -> None:
         """Submit the deferred staff registrations. Raises Unavailable if the chain is still unavailable."""
@@ -210,6 +226,20 @@ class Staff:
             raise Rejected(Code.E_FORMAT, str(error)) from error
         if staff.problems:
             raise Rejected(Code.E_FORMAT, describe_problems(staff))
+
+    async def answer(self, request: StaffRequest) -> StaffReply:
+        """Answer a gateway's question about the staff list, without the chain."""
+        match request:
+            case DescribeStaff():
+                return await self.report()
+            case GetStaffRevision():
+                return await self.revision()
+            case GetStaffGroups():
+                employee = await self._employee(request.subject, self.ledger().time.now_ms())
+                groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, request.subject)
+                return StaffGroups(tuple(Bytes16(one.handle) for one in groups))
+            case _:
+                assert_never(request)
 
     async def report(self) -> StaffReport:
         """Return the values in the staff list, and what they grant now."""

@@ -46,8 +46,7 @@ class StaffCredentials:
         With `subject`, the person's account name, the credential includes their personal group.
         """
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
-        personal = () if subject is None else (Group(personal_group(self.custodian, subject), False),)
-        groups = (*self._groups(employee), *personal)
+        groups = self.groups(employee, subject)
         new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
@@ -66,6 +65,11 @@ class StaffCredentials:
         else:
             ends_ms = held.valid_to_ms
         return min(ends_ms, now_ms + DAY_MS)
+
+    def groups(self, employee: ListedPerson, subject: str | None) -> tuple[Group, ...]:
+        """Return the groups that a person's credential should have."""
+        personal = () if subject is None else (Group(personal_group(self.custodian, subject), False),)
+        return (*self._groups(employee), *personal)
 
     async def revoke(self, did: bytes, role: Role) -> None:
         """Revoke the credential for a role that a person no longer has. Raises like `submit`."""

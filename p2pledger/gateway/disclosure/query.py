@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import get_args
 
 from p2pledger.gateway.disclosure.trail import Trail
+from p2pledger.gateway.errors import NO_SERVICE
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
@@ -58,13 +59,15 @@ class RecordQuery:
     def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
         """Return the identity and purpose for access requests.
 
-        Raise RequestError for an unknown or forbidden purpose.
+        Raise RequestError for an unknown or forbidden purpose, or if the member's groups are unknown.
         """
         role_limits, is_clinical = self.caller.scopes.role_limits, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
         default_purpose = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or default_purpose)
         if purpose is None or purpose == "BTG" or not role_limits.allows_purpose(purpose):
             raise RequestError(_NO_PURPOSE)
+        if member.groups_from == "nowhere":  # Any patient may have excluded one of them.
+            raise RequestError(NO_SERVICE, "the vault service did not say which groups this reader is in")
         ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting
         return Requester(
             member.keys,
@@ -74,5 +77,5 @@ class RecordQuery:
             role_limits=role_limits,
             is_waiting=is_waiting,
             caller=self.caller,
-            has_unknown_groups=member.has_unknown_groups,
+            may_have_other_groups=member.groups_from != "chain",
         )

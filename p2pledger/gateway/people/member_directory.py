@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Generic, TypeVar
+from typing import Generic, Literal, TypeAlias, TypeVar
 
 import trio
 from cachetools import LRUCache
@@ -57,6 +57,10 @@ _NOBODY = bytes(16)
 _PRIVILEGED_ROLES = ("auditor", "clerk")
 """These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 
+GroupSource: TypeAlias = Literal["chain", "staff list", "nowhere"]
+_Groups: TypeAlias = tuple[GroupSource, tuple[bytes, ...]]
+_NO_GROUPS: _Groups = "nowhere", ()
+
 
 @dataclass(frozen=True, slots=True)
 class Practitioner:
@@ -66,8 +70,8 @@ class Practitioner:
     reader: Reader
     is_waiting: bool = False
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
-    has_unknown_groups: bool = False
-    """Whether the custodian service could not say which groups the person is in."""
+    groups_from: GroupSource = "chain"
+    """Where the reader's groups come from. The chain may also have credentials that the staff list does not give."""
 
 
 class _ExpiringCache(Generic[K, V]):
@@ -116,7 +120,7 @@ class MemberDirectory:
         self._revisions: _ExpiringCache[None, bytes] = _ExpiringCache()
         self._revision = b""
         self._enrolments = LRUCache[str, EnrolledReply](_STAFF_MAX)
-        self._groups = LRUCache[bytes, tuple[bytes, ...]](_STAFF_MAX)
+        self._groups = LRUCache[bytes, _Groups](_STAFF_MAX)
         self._patients: _ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = _ExpiringCache()
         self._ordinary: _ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = _ExpiringCache()
 
@@ -161,19 +165,30 @@ class MemberDirectory:
             found.until_ms,
             found.may_break_glass,
         )
-        if not found.is_waiting and (is_changed or not self._groups.get(keys.did)):
-            await self._fetch_groups(keys)
-        groups = self._groups.get(keys.did)
-        reader = Reader(keys.did, keys.organisation, (found.role,), groups or (), may_break_glass=found.may_break_glass)
-        return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting, groups is None)
+        if earlier is not None and earlier.may_break_glass != found.may_break_glass:
+            self._groups.pop(keys.did, None)
+        source, groups = self._groups.get(keys.did, _NO_GROUPS)
+        if is_changed or source != "chain" or not groups:
+            source, groups = await self._fetch_groups(caller.subject, keys, found)
+            self._groups[keys.did] = source, groups
+        reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
+        valid_ms = _REVISION_RETRY_MS if source == "nowhere" else _CACHED_MS
+        return min(found.until_ms, now_ms + valid_ms), Practitioner(keys, reader, found.is_waiting, source)
 
-    async def _fetch_groups(self, keys: PersonKeys) -> None:
-        """Try to learn the groups by which consents and restrictions can name this person.
+    async def _fetch_groups(self, subject: str, keys: PersonKeys, found: EnrolledReply) -> _Groups:
+        """Return the groups by which consents and restrictions can name a person.
 
-        While they are unknown, the gateway shows nothing that a restriction on a group could forbid (`Chart`).
+        They come from the chain if possible, or else from an earlier lookup, or else from the staff list.
         """
-        with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
-            self._groups[keys.did] = (await self.custodian.reader(keys.account)).groups
+        if not found.is_waiting:
+            with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
+                return "chain", (await self.custodian.reader(keys.account)).groups
+        earlier = self._groups.get(keys.did, _NO_GROUPS)
+        if earlier[0] == "nowhere" or found.is_waiting:
+            with suppress(P2PLedgerError):
+                if (listed := await self.custodian.staff_groups(subject)) is not None:
+                    return "staff list", listed
+        return earlier
 
     async def _recheck(self, subject: str, keys: PersonKeys, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.

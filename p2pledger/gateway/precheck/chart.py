@@ -13,18 +13,10 @@ from msgspec import structs
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
-from p2pledger.gateway.errors import NO_SERVICE
 from p2pledger.gateway.precheck.policies import ChartPolicies
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.blocks import is_block
-from p2pledger.health.consent.contracts import (
-    AccessRequest,
-    ActorOpening,
-    Consent,
-    ConsentGrant,
-    PolicyException,
-    actor_commit,
-)
+from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
@@ -32,7 +24,6 @@ from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.health_wire.dry_run_api import PolicyCheck
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import ChainId
@@ -190,7 +181,7 @@ class Chart:
     def opens_all_sensitive(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
         query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
-        return self.policies is None and query.sensitive().extent == "all" and not self._is_undecidable(requester)
+        return self.policies is None and query.sensitive().extent == "all"
 
     def opens_everything(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every record. This depends on no record."""
@@ -291,21 +282,9 @@ class Chart:
         return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
 
     def _may_name_unknown_group(self, requester: Requester) -> bool:
-        """Return whether the patient has named people in public, and this reader's groups could not be looked up."""
-        return not requester.reader.groups and requester.purpose != "BTG" and self._names_people_in_public()
-
-    def _is_undecidable(self, requester: Requester) -> bool:
-        """Return whether a restriction that the chain would not enforce may name one of the reader's unknown groups."""
-        if not requester.has_unknown_groups or requester.purpose == "BTG":
+        """Return whether the patient has named people in public, and this reader may be in further groups."""
+        if not requester.may_have_other_groups:
             return False
-        rule = self.forecast.rule
-        groups = {actor_commit(one) for one in rule.openings if one.kind == "group"}  # Only cards reveal these.
-        named = (names for one in rule.denials if one.holds_at(self.setting.time_ms) for names in one.readers)
-        if any(not groups.isdisjoint(names) for names in named):
-            return True
-        return not self.held.enforces_restrictions and self._names_people_in_public()
-
-    def _names_people_in_public(self) -> bool:
         for identity in self.held.identities:
             for consent in (one for one in identity.consents if one.is_in_force(self.setting.time_ms)):
                 terms = identity.restriction(consent)
@@ -314,11 +293,7 @@ class Chart:
         return False
 
     def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
-        """Return whether a request should be allowed. Raise NO_SERVICE if that depends on groups that are unknown."""
-        is_allowed = self.decide(requester, operation).code is Code.OK
-        if is_allowed and self._is_undecidable(requester):
-            raise RequestError(NO_SERVICE)
-        return is_allowed
+        return self.decide(requester, operation).code is Code.OK
 
     def decide(self, requester: Requester, operation: AccessRequest) -> Decision:
         """Return the decision that the chain should make on a request, signed or not."""

@@ -7,7 +7,7 @@ server's response bodies are not passed on.
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
@@ -384,10 +384,10 @@ class OverlayWriter:
         for kind, name in named:
             types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
             parameters, found = (("identifier", any_of([name])),), list[ExtractedResource]()
-            with suppress(RequestError):
+            with _unless_temporary():
                 found += (await self.records.search(query, types, patient, parameters, WHOLE)).items if types else ()
             if not found and (kind is None or kind in SHARED_THINGS or not types):  # A monitor, or a slot.
-                with suppress(RequestError):
+                with _unless_temporary():
                     found += (await conditions.search(kind or "Device", parameters, None)).items
             if not any(name in identifiers_of(one.resource) for one in found):
                 raise RequestError(BAD_REFERENCE)
@@ -476,3 +476,13 @@ def _target(name: str) -> Iterator[tuple[str, str]]:
         raise RequestError(BAD_REFERENCE)
     elif OVERLAY.types[found[1]].source in ("chart", "attachment"):
         yield found[1], found[2]
+
+
+@contextmanager
+def _unless_temporary() -> Iterator[None]:
+    """Suppress a refusal, but not a failure after which the sender should try again."""
+    try:
+        yield
+    except RequestError as error:
+        if error.fault.status >= 429:
+            raise

@@ -6,6 +6,9 @@ from typing import Any
 import httpx2
 import pytest
 
+from p2pledger.gateway.errors import NO_SERVICE
+from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 
@@ -149,6 +152,19 @@ async def test_an_identifier_leads_to_a_record_that_its_writer_sees_or_nowhere(p
     assert await found() == [201, 422, 201]
     place.behind.put({**observation("virus", identifier=[theirs["identifier"]]), **ANN, **HIV})
     assert await found() == [201, 422, 201]
+
+
+async def test_a_failed_search_for_an_identifier_is_not_blamed_on_the_record(place: Place, monkeypatch) -> None:
+    """A sender does not repeat a request after status 422."""
+    place.patient("ann")
+    place.consent("ann")
+
+    async def fail(*_):
+        raise RequestError(NO_SERVICE)
+
+    monkeypatch.setattr(OverlayReader, "search", fail)
+    member = {"identifier": {"system": "urn:laboratory", "value": "1"}}
+    assert (await send(place, "POST", "Observation", observation("x", **ANN, hasMember=[member]))).status_code == 503
 
 
 async def test_a_result_may_name_a_visit_of_another_system_by_its_number(place: Place) -> None:

@@ -1,14 +1,17 @@
-"""A reader whose groups cannot be looked up may be in the one that a patient has excluded."""
+"""A reader whose groups the chain cannot tell may be in the one that a patient has excluded."""
 
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.consents import grant_consent
-from tests.unit.gateway.place import HOUR_MS, NO_LEASES, observation, place_in
+from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
+from tests.unit.gateway.test_restrictions import restrict
 
 pytestmark = pytest.mark.slow
 
@@ -17,38 +20,65 @@ async def statuses(place):
     return [(await place.get(f"Observation?patient={name}")).status_code for name in ("ann", "bo", "cy")]
 
 
-async def exclude(place, name, subject):
-    """Exclude a person by a card, which the chain cannot read."""
-    patient, now_ms = place.people[name], place.chain.now_ms
-    group = personal_group(place.organisation.custodian, subject)
+async def fail(*_):
+    raise Unavailable("down")
+
+
+def restart(place):
+    directory = place.running.directory
+    directory._enrolments.clear()
+    directory._staff._values.clear()
+    directory._groups.clear()
+
+
+async def exclude_from_one_chart(place):
+    """Exclude the reader by a card, which the chain cannot read. A second patient consents, and a third does not."""
+    for name in ("ann", "bo", "cy"):
+        place.patient(name, observation(f"pulse-{name}"))
+    place.consent("ann")
+    place.consent("bo")
+    patient, now_ms = place.people["ann"], place.chain.now_ms
+    group = personal_group(place.organisation.custodian, "dr-weber")
     terms, card = grant_consent(patient, group, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
     exception = PolicyException(actor_commits=terms.actor_commits)
     place.submit(patient, replace(terms, actor_commits=(), exceptions=(exception,)))
     await place.running.directory.custodian.keep_card(card)
+    assert await statuses(place) == [403, 200, 403]
 
 
-@pytest.mark.parametrize("outage", ["chain", "custodian service"])
-@pytest.mark.parametrize("has_restarted", [True, False])
-async def test_an_exclusion_holds_while_the_groups_cannot_be_looked_up(tmp_path, monkeypatch, outage, has_restarted):
-    async def fail(_):
-        raise Unavailable("down")
-
+async def test_an_exclusion_holds_for_a_reader_whose_new_role_is_deferred(tmp_path, monkeypatch):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
-        for name in ("ann", "bo", "cy"):
-            place.patient(name, observation(f"pulse-{name}"))
-        place.consent("ann")
-        place.consent("bo")
-        await exclude(place, "ann", "dr-weber")
+        await exclude_from_one_chart(place)
+        restart(place)
+        place.staff("dr-weber,nurse,")
+        monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+        place.node.is_stuck = True
         assert await statuses(place) == [403, 200, 403]
-        directory = place.running.directory
-        directory._enrolments.clear()
-        directory._staff._values.clear()
-        if has_restarted:
-            directory._groups.clear()
-        if outage == "chain":
-            place.staff("dr-weber,nurse,")
-            monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
-            place.node.is_stuck = True
-        else:
-            monkeypatch.setattr(type(directory.custodian), "reader", lambda _, account: fail(account))
-        assert await statuses(place) == [503 if has_restarted else 403, 200, 403]
+
+
+async def test_a_reader_with_no_known_groups_learns_nothing_about_any_patient(tmp_path, monkeypatch):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        with monkeypatch.context() as patch:
+            patch.setattr(CustodianClient, "reader", fail)
+            patch.setattr(CustodianClient, "staff_groups", fail)
+            place.running.directory._staff._values.clear()
+            assert await statuses(place) == [403, 200, 403], "the groups from the last lookup"
+            restart(place)
+            assert await statuses(place) == [503, 503, 503]
+            assert [(await place.get(f"Observation/{one}")).status_code for one in ("pulse-ann", "none")] == [503, 503]
+        place.chain.now_ms += 6_000
+        place.chain.tick()
+        assert await statuses(place) == [403, 200, 403]
+
+
+async def test_a_total_leaves_out_what_a_restriction_forbids_to_a_group_from_the_staff_list(tmp_path, monkeypatch):
+    """The chain is asked only about the records on the page."""
+    async with place_in(tmp_path, rules=4, leases=NO_LEASES) as place:
+        place.patient("ann", *(observation(f"y{year}", effectiveDateTime=f"{year}-03-01") for year in (2020, 2021)))
+        place.consent("ann")
+        group = NamedReader("group", personal_group(place.organisation.custodian, "dr-weber"))
+        restrict(place, 1, readers=(group,), parts=(ChartPart(months=(202101, 202112)),))
+        monkeypatch.setattr(CustodianClient, "reader", fail)
+        page = await place.get("Observation?patient=ann&_count=1")
+        assert (ids(page), page.json()["total"]) == (["y2020"], 1)
