@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.primitives.errors import Unavailable
@@ -82,3 +83,21 @@ async def test_a_total_leaves_out_what_a_restriction_forbids_to_a_group_from_the
         monkeypatch.setattr(CustodianClient, "reader", fail)
         page = await place.get("Observation?patient=ann&_count=1")
         assert (ids(page), page.json()["total"]) == (["y2020"], 1)
+
+
+async def test_without_a_quorum_a_patient_who_blocks_readers_needs_the_groups_from_the_chain(tmp_path, monkeypatch):
+    """The reader may have a credential for the blocked ward, which the staff list would not show."""
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        for name in ("ann", "bo", "cy"):
+            place.patient(name, observation(f"pulse-{name}"))
+        place.consent("ann")
+        place.consent("bo")
+        ann, ward = place.people["ann"], b"w" * 16
+        place.submit(ann, ReaderBlock(b"1" * 16, ann.did, "patient", "group", ward, place.chain.now_ms + HOUR_MS))
+        with monkeypatch.context() as patch:
+            patch.setattr(CustodianClient, "reader", fail)
+            assert await statuses(place) == [200, 200, 403], "the chain decides"
+            place.node.is_stuck = True
+            assert await statuses(place) == [503, 200, 403]
+        restart(place)
+        assert await statuses(place) == [200, 200, 403], "the groups from the chain"
