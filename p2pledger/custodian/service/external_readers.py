@@ -39,7 +39,7 @@ class ReaderDirectory:
         employer = await self._value(state_keys.organisation(person.organisation), Organisation)
         if person.is_suspended or employer is None or not employer.is_active:
             raise Rejected(Code.E_SUSPENDED, "this key's owner or their organisation is suspended")
-        held = await self._credentials(person.did)
+        held = await self.credentials(person.did)
         groups = [group for one in held for group in one.groups]
         return ReaderReply(
             person.did,
@@ -70,7 +70,7 @@ class ReaderDirectory:
             raise Rejected(Code.E_NOT_FOUND, f"the chain has no access {access_id.hex()}")
         return decode_access(data).request
 
-    async def _credentials(self, did: bytes) -> list[Credential]:
+    async def credentials(self, did: bytes) -> list[Credential]:
         """Return a person's currently valid credentials."""
         found, failures, now_ms = dict[Role, Credential | None](), list[P2PLedgerError](), self.ledger().time.now_ms()
 

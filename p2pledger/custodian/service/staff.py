@@ -1,6 +1,7 @@
 """Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -14,6 +15,7 @@ from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff_credentials import StaffCredentials
 from p2pledger.custodian.service.staff_file import StaffListReader, describe_problems
 from p2pledger.custodian.service.staff_list import GATEWAY, ListedPerson
@@ -54,6 +56,8 @@ After that, the registration is deferred. Gateways wait 10 s for the reply.
 """
 REGISTER_RETRY_S = 2.0
 _DEFERRED_RECHECK_MS = 5_000
+_CREDENTIALS_WAIT_S = 1.0
+"""Gateways wait 2 s for a person's groups."""
 
 log = structlog.get_logger()
 
@@ -228,18 +232,26 @@ class Staff:
             raise Rejected(Code.E_FORMAT, describe_problems(staff))
 
     async def answer(self, request: StaffRequest) -> StaffReply:
-        """Answer a gateway's question about the staff list, without the chain."""
+        """Answer a gateway's question about the staff list. It needs no quorum."""
         match request:
             case DescribeStaff():
                 return await self.report()
             case GetStaffRevision():
                 return await self.revision()
             case GetStaffGroups():
-                employee = await self._employee(request.subject, self.ledger().time.now_ms())
-                groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, request.subject)
-                return StaffGroups(tuple(Bytes16(one.handle) for one in groups))
+                return await self._groups(request.subject)
             case _:
                 assert_never(request)
+
+    async def _groups(self, subject: str) -> StaffGroups:
+        """Return the groups that the list gives a person and, if our node answers, those of their other credentials."""
+        employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
+        groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)]
+        if known is not None:
+            with trio.move_on_after(_CREDENTIALS_WAIT_S), suppress(Unavailable):
+                held = await ReaderDirectory(self.ledger).credentials(known.did)
+                groups += (group for one in held if one.role not in (known.role, employee.role) for group in one.groups)
+        return StaffGroups(tuple(Bytes16(one.handle) for one in groups))
 
     async def report(self) -> StaffReport:
         """Return the values in the staff list, and what they grant now."""

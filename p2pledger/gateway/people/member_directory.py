@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Generic, Literal, TypeAlias, TypeVar
+from typing import Generic, TypeVar
 
 import trio
 from cachetools import LRUCache
@@ -24,6 +24,7 @@ from p2pledger.gateway.errors import DENIED, NOT_ENROLLED
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
+from p2pledger.gateway.people.reader_groups import GroupLookup, ReaderGroups
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.policies import ChartPolicies
@@ -57,9 +58,7 @@ _NOBODY = bytes(16)
 _PRIVILEGED_ROLES = ("auditor", "clerk")
 """These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 
-GroupSource: TypeAlias = Literal["chain", "staff list", "nowhere"]
-_Groups: TypeAlias = tuple[GroupSource, tuple[bytes, ...]]
-_NO_GROUPS: _Groups = "nowhere", ()
+_FROM_CHAIN = ReaderGroups("chain")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +69,8 @@ class Practitioner:
     reader: Reader
     is_waiting: bool = False
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
-    groups_from: GroupSource = "chain"
-    """Where the reader's groups come from. The chain may also have credentials that the staff list does not give."""
+    groups: ReaderGroups = _FROM_CHAIN
+    """Where the groups in `reader` come from."""
 
 
 class _ExpiringCache(Generic[K, V]):
@@ -120,7 +119,7 @@ class MemberDirectory:
         self._revisions: _ExpiringCache[None, bytes] = _ExpiringCache()
         self._revision = b""
         self._enrolments = LRUCache[str, EnrolledReply](_STAFF_MAX)
-        self._groups = LRUCache[bytes, _Groups](_STAFF_MAX)
+        self._groups = GroupLookup(custodian, _STAFF_MAX, REPLY_TIMEOUT_S)
         self._patients: _ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = _ExpiringCache()
         self._ordinary: _ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = _ExpiringCache()
 
@@ -161,34 +160,11 @@ class MemberDirectory:
                 raise RequestError(NOT_ENROLLED) from error
             raise
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
-        is_changed = earlier is not None and (earlier.until_ms, earlier.may_break_glass) != (
-            found.until_ms,
-            found.may_break_glass,
-        )
-        if earlier is not None and earlier.may_break_glass != found.may_break_glass:
-            self._groups.pop(keys.did, None)
-        source, groups = self._groups.get(keys.did, _NO_GROUPS)
-        if is_changed or source != "chain" or not groups:
-            source, groups = await self._fetch_groups(caller.subject, keys, found)
-            self._groups[keys.did] = source, groups
-        reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
-        valid_ms = _REVISION_RETRY_MS if source == "nowhere" else _CACHED_MS
-        return min(found.until_ms, now_ms + valid_ms), Practitioner(keys, reader, found.is_waiting, source)
-
-    async def _fetch_groups(self, subject: str, keys: PersonKeys, found: EnrolledReply) -> _Groups:
-        """Return the groups by which consents and restrictions can name a person.
-
-        They come from the chain if possible, or else from an earlier lookup, or else from the staff list.
-        """
-        if not found.is_waiting:
-            with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
-                return "chain", (await self.custodian.reader(keys.account)).groups
-        earlier = self._groups.get(keys.did, _NO_GROUPS)
-        if earlier[0] == "nowhere" or found.is_waiting:
-            with suppress(P2PLedgerError):
-                if (listed := await self.custodian.staff_groups(subject)) is not None:
-                    return "staff list", listed
-        return earlier
+        groups = await self._groups.of(caller.subject, keys, found, earlier)
+        reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles, found.may_break_glass)
+        valid_ms = _REVISION_RETRY_MS if groups.source == "nowhere" else _CACHED_MS
+        until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)
+        return until_ms, Practitioner(keys, reader, found.is_waiting, groups)
 
     async def _recheck(self, subject: str, keys: PersonKeys, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.

@@ -58,7 +58,7 @@ class Request:
     governed_by: "Chart | None" = None
     """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
     needs_chain: bool = False
-    """Whether a restriction may name a group of the reader's that only the chain knows of."""
+    """Whether the reader is suspended, or a restriction may name a group of theirs that only the chain knows of."""
 
 
 class NamedByConsents(Value, frozen=True):
@@ -278,7 +278,7 @@ class Chart:
         statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
         governed_by = None if self.policies is None else self
         should_allow = bool(trial.places) and self._allows(requester, operation)
-        needs_chain = should_allow and self._may_name_unknown_group(requester)
+        needs_chain = should_allow and (requester.is_suspended or self._may_name_unknown_group(requester))
         return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
 
     def _may_name_unknown_group(self, requester: Requester) -> bool:

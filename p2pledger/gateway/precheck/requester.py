@@ -49,3 +49,5 @@ class Requester:
     """That colleague's signing key, unless the reader is another member's."""
     may_have_other_groups: bool = False
     """Whether `reader` has only the groups from the staff list, because the chain's could not be looked up."""
+    is_suspended: bool = False
+    """Whether the chain was last seen to have suspended the reader, so that only it can allow a request."""

@@ -9,8 +9,10 @@ from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
+from p2pledger.health.identity.credentials import Group
+from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.errors import Unavailable
-from p2pledger.wallet.consents import grant_consent
+from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
 from tests.unit.gateway.test_restrictions import restrict
 
@@ -29,7 +31,7 @@ def restart(place):
     directory = place.running.directory
     directory._enrolments.clear()
     directory._staff._values.clear()
-    directory._groups.clear()
+    directory._groups._known.clear()
 
 
 async def exclude_from_one_chart(place):
@@ -101,3 +103,37 @@ async def test_without_a_quorum_a_patient_who_blocks_readers_needs_the_groups_fr
             assert await statuses(place) == [503, 200, 403]
         restart(place)
         assert await statuses(place) == [200, 200, 403], "the groups from the chain"
+
+
+async def test_a_reply_without_the_readers_role_does_not_count_as_their_groups(tmp_path, monkeypatch):
+    """That is how a node answers until it shows a new credential."""
+    describe = CustodianClient.reader
+
+    async def lag(*arguments):
+        return replace(await describe(*arguments), roles=(), groups=())
+
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        monkeypatch.setattr(CustodianClient, "reader", lag)
+        await exclude_from_one_chart(place)
+
+
+async def test_the_groups_of_a_credential_that_was_issued_by_hand_are_not_lost(tmp_path, monkeypatch):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        directory, now_ms, ward = place.running.directory, place.chain.now_ms, Group(b"w" * 16, False)
+        did = directory._enrolments["dr-weber"].did
+        credential = issue_credential(did, "nurse", now_ms - 1000, now_ms + HOUR_MS, groups=(ward,))
+        await place.running.ledger.as_account(place.organisation.account).submit(credential)
+        personal = personal_group(place.organisation.custodian, "dr-weber")
+        assert await directory.custodian.staff_groups("dr-weber") == (personal, ward.handle)
+
+
+async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        did = place.running.directory._enrolments["dr-weber"].did
+        await place.running.ledger.as_account(place.organisation.account).submit(IdentitySuspend(did))
+        restart(place)
+        assert await statuses(place) == [403, 403, 403]
+        place.node.is_stuck = True
+        assert await statuses(place) == [403, 503, 403]
