@@ -248,7 +248,7 @@ class Staff:
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
         groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)]
         if known is not None:
-            with trio.move_on_after(_CREDENTIALS_WAIT_S), suppress(Unavailable):
+            with trio.move_on_after(_CREDENTIALS_WAIT_S), suppress(P2PLedgerError):
                 held = await ReaderDirectory(self.ledger).credentials(known.did)
                 groups += (group for one in held if one.role not in (known.role, employee.role) for group in one.groups)
         return StaffGroups(tuple(Bytes16(one.handle) for one in groups))

@@ -162,7 +162,7 @@ class MemberDirectory:
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
         groups = await self._groups.of(caller.subject, keys, found, earlier)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles, found.may_break_glass)
-        valid_ms = _REVISION_RETRY_MS if groups.source == "nowhere" else _CACHED_MS
+        valid_ms = _REVISION_RETRY_MS if groups.source == "nowhere" or groups.is_suspended else _CACHED_MS
         until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)
         return until_ms, Practitioner(keys, reader, found.is_waiting, groups)
 

@@ -42,11 +42,8 @@ class GroupLookup:
         known = self._known.get(keys.did, ReaderGroups("nowhere"))
         if earlier is not None and earlier.may_break_glass != found.may_break_glass:
             known = ReaderGroups("nowhere", is_suspended=known.is_suspended)
-        if found is earlier and known.source != "nowhere":
-            return known
-        if found != earlier or known.source != "chain" or known.is_suspended:
-            known = await self._fetch(subject, keys, found, known)
-        self._known[keys.did] = known
+        if found is not earlier or known.source == "nowhere":
+            known = self._known[keys.did] = await self._fetch(subject, keys, found, known)
         return known
 
     async def _fetch(self, subject: str, keys: PersonKeys, found: EnrolledReply, known: ReaderGroups) -> ReaderGroups:
@@ -58,8 +55,8 @@ class GroupLookup:
                         return ReaderGroups("chain", described.groups)
                 except Rejected as error:
                     known = replace(known, is_suspended=known.is_suspended or error.code is Code.E_SUSPENDED)
-        with trio.move_on_after(self._timeout_s), suppress(P2PLedgerError):
+        wait_s = self._timeout_s * (3 if known.source == "nowhere" else 1)  # Without an answer, the reader is refused.
+        with trio.move_on_after(wait_s), suppress(P2PLedgerError):
             if (listed := await self._custodian.staff_groups(subject)) is not None:
-                known = replace(known, handles=tuple(sorted({*known.handles, *listed})))
-                return replace(known, source="staff list") if known.source == "nowhere" else known
+                return ReaderGroups("staff list", listed, known.is_suspended)
         return known

@@ -1,17 +1,21 @@
 """A reader whose groups the chain cannot tell may be in the one that a patient has excluded."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.gateway.people.reader_groups import GroupLookup, ReaderGroups
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentitySuspend
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.vault.custodian_wire import EnrolledReply
 from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
 from tests.unit.gateway.test_restrictions import restrict
@@ -137,3 +141,35 @@ async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path):
         assert await statuses(place) == [403, 403, 403]
         place.node.is_stuck = True
         assert await statuses(place) == [403, 503, 403]
+
+
+async def test_fresh_groups_from_the_staff_list_replace_older_ones_from_the_chain():
+    """An old group could still satisfy a permission."""
+    keys = SimpleNamespace(did=b"did", account=b"key")
+
+    async def reader(_):
+        return SimpleNamespace(roles=("nurse",), groups=(b"person", b"ward"))
+
+    async def staff_groups(_):
+        return (b"person",)
+
+    lookup = GroupLookup(SimpleNamespace(reader=reader, staff_groups=staff_groups), 1, 2.0)
+    first = EnrolledReply(bytes(16), "nurse", 1)
+    assert await lookup.of("nina", keys, first, None) == ReaderGroups("chain", (b"person", b"ward"))
+    deferred = replace(first, is_waiting=True)
+    assert await lookup.of("nina", keys, deferred, first) == ReaderGroups("staff list", (b"person",))
+
+
+async def test_a_suspension_is_noticed_although_the_enrolment_has_not_changed():
+    """As on the last day of a contract."""
+    keys, replies = SimpleNamespace(did=b"did", account=b"key"), [Code.OK, Code.E_SUSPENDED, Code.OK]
+
+    async def reader(_):
+        if code := replies.pop(0):
+            raise Rejected(code, "suspended")
+        return SimpleNamespace(roles=("nurse",), groups=(b"person",))
+
+    lookup = GroupLookup(SimpleNamespace(reader=reader, staff_groups=fail), 1, 2.0)
+    found = EnrolledReply(bytes(16), "nurse", 1)
+    seen = [(await lookup.of("nina", keys, replace(found), found)).is_suspended for _ in range(3)]
+    assert seen == [False, True, False]
