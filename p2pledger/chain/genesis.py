@@ -345,6 +345,19 @@ def parse_genesis(data: bytes) -> SignedGenesis:
     return signed
 
 
+def parse_claimed_genesis(data: bytes) -> SignedGenesis:
+    """Decode and verify the genesis in a proof or an archive. Raise InvalidInput, also for an unknown version.
+
+    Nothing vouches for that version number, so it does not show that the members have adopted anything.
+    """
+    try:
+        return parse_genesis(data)
+    except UnknownRules as error:
+        raise InvalidInput(
+            f"it names a protocol version above {PROTOCOL_VERSION}. Either it was changed, or you need a newer release"
+        ) from error
+
+
 def _shape(data: bytes) -> type[SignedGenesis]:
     """Choose the type to decode a genesis as. The protocol version comes first in every version of the format."""
     from p2pledger.chain.continuation import (  # avoids a cycle

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from p2pledger.chain.epoch_config import EpochConfigs
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_claimed_genesis
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.client.access_marks import needs_no_keys
 from p2pledger.client.log_gaps import PartialLog, check_partial_log
@@ -262,7 +262,7 @@ def chain_in(data: bytes) -> ChainId:
     """Return the chain id that an export claims, without verifying it. Raises ProofError if the file is malformed."""
     try:
         line = decode(_Line, bytes.fromhex(_parts_of(data)["proof"]), _PART_BYTES_MAX) if is_line(data) else None
-        return parse_genesis(read_export(data).genesis if line is None else line.genesis).genesis.chain
+        return parse_claimed_genesis(read_export(data).genesis if line is None else line.genesis).genesis.chain
     except (ValueError, KeyError, TypeError, InvalidInput) as error:
         raise ProofError(f"genesis: {error}") from error
 

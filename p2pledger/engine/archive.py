@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs
-from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
+from p2pledger.chain.genesis import VerifiedGenesis, parse_claimed_genesis
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.engine.messages import PastBlock, PastReply
@@ -113,7 +113,7 @@ class ArchiveReader:
         if not isinstance(head, ArchiveHead) or head.format != FORMAT:
             raise ProofError("this is not an archive of blocks, or it was written by a newer release")
         try:
-            self.founding = VerifiedGenesis(parse_genesis(head.genesis))
+            self.founding = VerifiedGenesis(parse_claimed_genesis(head.genesis))
             self._charters = EpochConfigs(self.founding)
             follow(head.passages, self._charters)
         except InvalidInput as error:

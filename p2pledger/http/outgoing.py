@@ -212,7 +212,7 @@ def _certificate(settings: OutgoingSection, folder: Path) -> ClientCertificate:
     path, key = folder / settings.certificate, folder / (settings.certificate_key or settings.certificate)
     try:
         leaf = x509.load_pem_x509_certificate(_read(path, "outgoing.certificate"))
-    except ValueError as error:
+    except (ValueError, x509.InvalidVersion) as error:
         raise ConfigError(f"outgoing.certificate: {path} must hold a certificate in PEM format") from error
     if b"PRIVATE KEY-----" not in _read(key, "outgoing.certificate_key"):
         raise ConfigError(f"{key} has no private key in PEM format; name its file in outgoing.certificate_key")

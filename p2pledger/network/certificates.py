@@ -57,7 +57,7 @@ def check_certificate(der: bytes, node: NodeId) -> None:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints)
         names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         is_its_own = certificate.issuer == certificate.subject
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError) as error:
+    except Exception as error:  # For odd names and extensions, the library raises TypeError and classes of its own.
         raise InvalidInput(
             f"certificate of node {node.hex()} has no valid subject or basic constraints: {error}"
         ) from error
@@ -80,7 +80,7 @@ def certificate_der(pem: str) -> bytes:
     """Convert a certificate from PEM to DER. Raises InvalidInput."""
     try:
         return x509.load_pem_x509_certificate(pem.encode()).public_bytes(serialization.Encoding.DER)
-    except ValueError as error:
+    except (ValueError, x509.InvalidVersion) as error:
         raise InvalidInput(f"not a certificate in PEM: {error}") from error
 
 

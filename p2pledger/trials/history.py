@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from p2pledger.chain.epoch_config import EpochConfigs
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_claimed_genesis, parse_genesis
 from p2pledger.client.fresh import fresh_proof
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import check_final, check_history, check_value, state_root_at
@@ -98,7 +98,7 @@ def read_history(text: str) -> StudyHistory:
         if not isinstance(parts, dict) or parts.get("format") != FORMAT:
             raise ProofError(f"text: not a study history in the format {FORMAT}")
         evidence = decode(StudyEvidence, bytes.fromhex(str(parts.get("proofs"))), HISTORY_BYTES_MAX)
-        founding = VerifiedGenesis(parse_genesis(evidence.genesis))
+        founding = VerifiedGenesis(parse_claimed_genesis(evidence.genesis))
     except (InvalidInput, ValueError) as error:
         raise ProofError(f"text: {error}") from error
     assert len(evidence.genesis) <= GENESIS_BYTES_MAX, "parse_genesis refuses longer ones"

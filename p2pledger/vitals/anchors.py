@@ -7,7 +7,7 @@ is its *anchor*.
 from itertools import takewhile
 
 from p2pledger.chain.epoch_config import EpochConfigs
-from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
+from p2pledger.chain.genesis import VerifiedGenesis, parse_claimed_genesis
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import check_history
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
@@ -95,7 +95,7 @@ def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute
     """
     try:
         proof = decode_any_release(SampleProof, data, PROOF_BYTES_MAX)
-        founding = VerifiedGenesis(parse_genesis(proof.genesis))
+        founding = VerifiedGenesis(parse_claimed_genesis(proof.genesis))
     except InvalidInput as error:
         raise ProofError(f"text: {error}") from error
     if chain is not None and founding.chain != chain:

@@ -194,7 +194,7 @@ class ClientCredentials:
             algorithm = settings.algorithm or str(key.get("alg") or usual)
             header = {"alg": algorithm, "kid": settings.key_id or key.kid or key.thumbprint(), **_thumbprints(text)}
             return jwt.encode(header, {**claims, **once}, key, algorithms=[algorithm])
-        except (JoseError, ValueError, TypeError, KeyError, AssertionError) as error:
+        except (JoseError, ValueError, TypeError, KeyError, AssertionError, x509.InvalidVersion) as error:
             raise ConfigError(
                 f"overlay.oauth.private_key: {path} must hold an unencrypted RSA or EC private key, as PEM or JWK, "
                 "that suits overlay.oauth.algorithm"

@@ -1,6 +1,7 @@
 """A certificate is its key and nothing else."""
 
 import datetime
+import ssl
 
 import pytest
 from cryptography import x509
@@ -8,6 +9,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from p2pledger.client.expiry import expiry_of
 from p2pledger.network.certificates import (
     certificate_der,
     certificate_pem,
@@ -78,3 +80,12 @@ def test_other_kinds_of_keys_are_refused() -> None:
 def test_what_is_no_pem_is_refused() -> None:
     with pytest.raises(InvalidInput, match="not a certificate in PEM"):
         certificate_der("-----BEGIN NOTHING-----")
+
+
+def test_a_pem_certificate_of_an_unknown_version_is_refused(tmp_path) -> None:
+    der = make_certificate(KEY).replace(bytes.fromhex("a003020102"), bytes.fromhex("a003020112"), 1)
+    pem, file = ssl.DER_cert_to_PEM_cert(der), tmp_path / "server.pem"
+    with pytest.raises(InvalidInput, match="not a certificate in PEM"):
+        certificate_der(pem)
+    file.write_text(pem)
+    assert expiry_of(str(file)).failure.startswith("is neither a PEM file")
