@@ -456,7 +456,7 @@ class CustodianClient:
         return None if reply is None else reply.revision
 
     async def staff_groups(self, subject: str) -> tuple[bytes, ...] | None:
-        """Return the groups that the staff list gives a person, or None if the service is too old to say."""
+        """Return a person's groups as the staff list will make them, or None if the service is too old to say."""
         reply = await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
         return None if reply is None else reply.groups
 

@@ -46,7 +46,7 @@ class StaffRevision(Record, frozen=True, tag=231):
 
 
 class StaffGroups(Record, frozen=True, tag=232):
-    """The groups that the staff list gives a person, and those of their other credentials if a node answers."""
+    """The groups that the staff list gives a person, and those of their other credentials."""
 
     groups: tuple[Bytes16, ...]
 

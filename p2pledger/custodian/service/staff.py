@@ -1,7 +1,6 @@
 """Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -56,7 +55,7 @@ After that, the registration is deferred. Gateways wait 10 s for the reply.
 """
 REGISTER_RETRY_S = 2.0
 _DEFERRED_RECHECK_MS = 5_000
-_CREDENTIALS_WAIT_S = 1.0
+_CREDENTIALS_WAIT_S = 1.5
 """Gateways wait 2 s for a person's groups."""
 
 log = structlog.get_logger()
@@ -244,13 +243,19 @@ class Staff:
                 assert_never(request)
 
     async def _groups(self, subject: str) -> StaffGroups:
-        """Return the groups that the list gives a person and, if our node answers, those of their other credentials."""
+        """Return the groups that the list gives a person, and those of their other credentials.
+
+        Raises Unavailable if those cannot be looked up, because a patient may have excluded any of them.
+        """
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
         groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)]
         if known is not None:
-            with trio.move_on_after(_CREDENTIALS_WAIT_S), suppress(P2PLedgerError):
-                held = await ReaderDirectory(self.ledger).credentials(known.did)
-                groups += (group for one in held if one.role not in (known.role, employee.role) for group in one.groups)
+            try:
+                with trio.fail_after(_CREDENTIALS_WAIT_S):
+                    held = await ReaderDirectory(self.ledger).credentials(known.did)
+            except trio.TooSlowError:
+                raise Unavailable("no node said in time which credentials this person has") from None
+            groups += (group for one in held if one.role not in (known.role, employee.role) for group in one.groups)
         return StaffGroups(tuple(Bytes16(one.handle) for one in groups))
 
     async def report(self) -> StaffReport:

@@ -66,7 +66,7 @@ class RecordQuery:
         purpose = _PURPOSES.get(self.named_purpose or default_purpose)
         if purpose is None or purpose == "BTG" or not role_limits.allows_purpose(purpose):
             raise RequestError(_NO_PURPOSE)
-        if member.groups.source == "nowhere":  # Any patient may have excluded one of them.
+        if member.groups.handles is None:  # Any patient may have excluded one of them.
             raise RequestError(NO_SERVICE, "the vault service did not say which groups this reader is in")
         ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting
         return Requester(
@@ -77,6 +77,5 @@ class RecordQuery:
             role_limits=role_limits,
             is_waiting=is_waiting,
             caller=self.caller,
-            may_have_other_groups=member.groups.source != "chain",
             is_suspended=member.groups.is_suspended,
         )

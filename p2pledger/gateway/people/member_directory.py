@@ -58,7 +58,7 @@ _NOBODY = bytes(16)
 _PRIVILEGED_ROLES = ("auditor", "clerk")
 """These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 
-_FROM_CHAIN = ReaderGroups("chain")
+_NO_GROUPS = ReaderGroups(())
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +69,8 @@ class Practitioner:
     reader: Reader
     is_waiting: bool = False
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
-    groups: ReaderGroups = _FROM_CHAIN
-    """Where the groups in `reader` come from."""
+    groups: ReaderGroups = _NO_GROUPS
+    """Whether the groups in `reader` are known, and whether the person is suspended."""
 
 
 class _ExpiringCache(Generic[K, V]):
@@ -160,9 +160,9 @@ class MemberDirectory:
                 raise RequestError(NOT_ENROLLED) from error
             raise
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
-        groups = await self._groups.of(caller.subject, keys, found, earlier)
-        reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles, found.may_break_glass)
-        valid_ms = _REVISION_RETRY_MS if groups.source == "nowhere" or groups.is_suspended else _CACHED_MS
+        groups = await self._groups.of(caller.subject, keys, found, earlier, now_ms)
+        reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles or (), found.may_break_glass)
+        valid_ms = _REVISION_RETRY_MS if groups.handles is None or groups.is_suspended else _CACHED_MS
         until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)
         return until_ms, Practitioner(keys, reader, found.is_waiting, groups)
 

@@ -15,7 +15,6 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.gateway.precheck.policies import ChartPolicies
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
@@ -58,7 +57,7 @@ class Request:
     governed_by: "Chart | None" = None
     """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
     needs_chain: bool = False
-    """Whether the reader is suspended, or a restriction may name a group of theirs that only the chain knows of."""
+    """Whether the reader is suspended, so that only the chain can allow the request."""
 
 
 class NamedByConsents(Value, frozen=True):
@@ -278,19 +277,8 @@ class Chart:
         statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
         governed_by = None if self.policies is None else self
         should_allow = bool(trial.places) and self._allows(requester, operation)
-        needs_chain = should_allow and (requester.is_suspended or self._may_name_unknown_group(requester))
+        needs_chain = should_allow and requester.is_suspended
         return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
-
-    def _may_name_unknown_group(self, requester: Requester) -> bool:
-        """Return whether the patient has named people in public, and this reader may be in further groups."""
-        if not requester.may_have_other_groups:
-            return False
-        for identity in self.held.identities:
-            for consent in (one for one in identity.consents if one.is_in_force(self.setting.time_ms)):
-                terms = identity.restriction(consent)
-                if is_block(consent) or (terms and any(one.kind in ("person", "group") for one in terms.readers)):
-                    return True
-        return False
 
     def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
         return self.decide(requester, operation).code is Code.OK

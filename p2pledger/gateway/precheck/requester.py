@@ -47,7 +47,5 @@ class Requester:
     """The key of the colleague who signs too, whose roles policies can ask for."""
     colleague_signing: SigningKey | None = None
     """That colleague's signing key, unless the reader is another member's."""
-    may_have_other_groups: bool = False
-    """Whether `reader` has only the groups from the staff list, because the chain's could not be looked up."""
     is_suspended: bool = False
     """Whether the chain was last seen to have suspended the reader, so that only it can allow a request."""

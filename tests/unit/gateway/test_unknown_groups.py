@@ -3,13 +3,15 @@
 from types import SimpleNamespace
 
 import pytest
+import trio
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import staff
+from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff_credentials import personal_group
-from p2pledger.gateway.people.reader_groups import GroupLookup, ReaderGroups
-from p2pledger.health.consent.blocks import ReaderBlock
+from p2pledger.gateway.people.reader_groups import KEPT_MS, GroupLookup, ReaderGroups
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.health.identity.credentials import Group
@@ -38,18 +40,22 @@ def restart(place):
     directory._groups._known.clear()
 
 
+async def name_group(place, name, group, *, is_excluded):
+    patient, now_ms = place.people[name], place.chain.now_ms
+    terms, card = grant_consent(patient, group, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
+    if is_excluded:
+        terms = replace(terms, actor_commits=(), exceptions=(PolicyException(actor_commits=terms.actor_commits),))
+    place.submit(patient, terms)
+    await place.running.directory.custodian.keep_card(card)
+
+
 async def exclude_from_one_chart(place):
     """Exclude the reader by a card, which the chain cannot read. A second patient consents, and a third does not."""
     for name in ("ann", "bo", "cy"):
         place.patient(name, observation(f"pulse-{name}"))
     place.consent("ann")
     place.consent("bo")
-    patient, now_ms = place.people["ann"], place.chain.now_ms
-    group = personal_group(place.organisation.custodian, "dr-weber")
-    terms, card = grant_consent(patient, group, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
-    exception = PolicyException(actor_commits=terms.actor_commits)
-    place.submit(patient, replace(terms, actor_commits=(), exceptions=(exception,)))
-    await place.running.directory.custodian.keep_card(card)
+    await name_group(place, "ann", personal_group(place.organisation.custodian, "dr-weber"), is_excluded=True)
     assert await statuses(place) == [403, 200, 403]
 
 
@@ -91,22 +97,38 @@ async def test_a_total_leaves_out_what_a_restriction_forbids_to_a_group_from_the
         assert (ids(page), page.json()["total"]) == (["y2020"], 1)
 
 
-async def test_without_a_quorum_a_patient_who_blocks_readers_needs_the_groups_from_the_chain(tmp_path, monkeypatch):
-    """The reader may have a credential for the blocked ward, which the staff list would not show."""
+async def join_ward(place):
+    """Give the reader a second credential by hand, and return its group."""
+    directory, now_ms, ward = place.running.directory, place.chain.now_ms, Group(b"w" * 16, False)
+    did = directory._enrolments["dr-weber"].did
+    credential = issue_credential(did, "nurse", now_ms - 1000, now_ms + HOUR_MS, groups=(ward,))
+    await place.running.ledger.as_account(place.organisation.account).submit(credential)
+    directory._staff._values.clear()
+    return ward.handle
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_a_group_that_was_issued_by_hand_counts_or_else_the_reader_is_refused(tmp_path, monkeypatch, has_quorum):
+    """The first patient excludes the ward by a card, and the third permits only the ward."""
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         for name in ("ann", "bo", "cy"):
             place.patient(name, observation(f"pulse-{name}"))
         place.consent("ann")
         place.consent("bo")
-        ann, ward = place.people["ann"], b"w" * 16
-        place.submit(ann, ReaderBlock(b"1" * 16, ann.did, "patient", "group", ward, place.chain.now_ms + HOUR_MS))
-        with monkeypatch.context() as patch:
-            patch.setattr(CustodianClient, "reader", fail)
-            assert await statuses(place) == [200, 200, 403], "the chain decides"
-            place.node.is_stuck = True
-            assert await statuses(place) == [503, 200, 403]
+        assert await statuses(place) == [200, 200, 403]
+        ward = await join_ward(place)
+        await name_group(place, "ann", ward, is_excluded=True)
+        await name_group(place, "cy", ward, is_excluded=False)
+        assert await statuses(place) == [403, 200, 200]
+        place.node.is_stuck = not has_quorum
+        monkeypatch.setattr(CustodianClient, "reader", fail)
         restart(place)
-        assert await statuses(place) == [200, 200, 403], "the groups from the chain"
+        assert await statuses(place) == [403, 200, 200], "the staff list, and the other credential"
+        monkeypatch.setattr(ReaderDirectory, "credentials", fail)
+        place.running.directory._staff._values.clear()
+        assert await statuses(place) == [403, 200, 200], "the groups from the last lookup"
+        restart(place)
+        assert await statuses(place) == [503, 503, 503]
 
 
 async def test_a_reply_without_the_readers_role_does_not_count_as_their_groups(tmp_path, monkeypatch):
@@ -121,15 +143,16 @@ async def test_a_reply_without_the_readers_role_does_not_count_as_their_groups(t
         await exclude_from_one_chart(place)
 
 
-async def test_the_groups_of_a_credential_that_was_issued_by_hand_are_not_lost(tmp_path, monkeypatch):
+async def test_a_node_that_hangs_does_not_shorten_the_list_of_groups(tmp_path, monkeypatch):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         await exclude_from_one_chart(place)
-        directory, now_ms, ward = place.running.directory, place.chain.now_ms, Group(b"w" * 16, False)
-        did = directory._enrolments["dr-weber"].did
-        credential = issue_credential(did, "nurse", now_ms - 1000, now_ms + HOUR_MS, groups=(ward,))
-        await place.running.ledger.as_account(place.organisation.account).submit(credential)
+        custodian, ward = place.running.directory.custodian, await join_ward(place)
         personal = personal_group(place.organisation.custodian, "dr-weber")
-        assert await directory.custodian.staff_groups("dr-weber") == (personal, ward.handle)
+        assert await custodian.staff_groups("dr-weber") == (personal, ward)
+        monkeypatch.setattr(ReaderDirectory, "credentials", lambda *_: trio.sleep_forever())
+        monkeypatch.setattr(staff, "_CREDENTIALS_WAIT_S", 0.01)
+        with pytest.raises(Unavailable):
+            await custodian.staff_groups("dr-weber")
 
 
 async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path):
@@ -155,9 +178,33 @@ async def test_fresh_groups_from_the_staff_list_replace_older_ones_from_the_chai
 
     lookup = GroupLookup(SimpleNamespace(reader=reader, staff_groups=staff_groups), 1, 2.0)
     first = EnrolledReply(bytes(16), "nurse", 1)
-    assert await lookup.of("nina", keys, first, None) == ReaderGroups("chain", (b"person", b"ward"))
+    assert await lookup.of("nina", keys, first, None, 0) == ReaderGroups((b"person", b"ward"))
     deferred = replace(first, is_waiting=True)
-    assert await lookup.of("nina", keys, deferred, first) == ReaderGroups("staff list", (b"person",))
+    assert await lookup.of("nina", keys, deferred, first, 0) == ReaderGroups((b"person",))
+
+
+@pytest.mark.parametrize(
+    ("change", "age_ms", "handles"),
+    [
+        ({}, KEPT_MS - 1, (b"ward",)),
+        ({}, KEPT_MS, None),
+        ({"is_waiting": True}, 1, None),
+        ({"may_break_glass": True}, 1, None),
+    ],
+)
+async def test_the_last_groups_count_for_a_day_unless_they_may_have_changed(change, age_ms, handles):
+    keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
+
+    async def reader(_):
+        return SimpleNamespace(roles=("nurse",), groups=(b"ward",))
+
+    custodian = SimpleNamespace(reader=reader, staff_groups=fail)
+    lookup = GroupLookup(custodian, 1, 2.0)
+    await lookup.of("nina", keys, first, None, 5)
+    custodian.reader = fail
+    with capture_logs() as logs:
+        assert (await lookup.of("nina", keys, replace(first, **change), first, 5 + age_ms)).handles == handles
+    assert [(one["event"], one["is_refused"]) for one in logs] == [("groups_not_looked_up", handles is None)]
 
 
 async def test_a_suspension_is_noticed_although_the_enrolment_has_not_changed():
@@ -171,5 +218,5 @@ async def test_a_suspension_is_noticed_although_the_enrolment_has_not_changed():
 
     lookup = GroupLookup(SimpleNamespace(reader=reader, staff_groups=fail), 1, 2.0)
     found = EnrolledReply(bytes(16), "nurse", 1)
-    seen = [(await lookup.of("nina", keys, replace(found), found)).is_suspended for _ in range(3)]
+    seen = [(await lookup.of("nina", keys, replace(found), found, 0)).is_suspended for _ in range(3)]
     assert seen == [False, True, False]
