@@ -88,6 +88,7 @@ class WriteRoutes:
         if self.reads.interface.types[kind].source == "ledger":
             return await self._write_consent(method, request, identifier)
         query = await self.authenticate(request, kind, PERMISSIONS[method])
+        await self._require_writer(query)
         data = b"" if method == "DELETE" else await read_resource(request, RESOURCE_BYTES_MAX)
         condition = request.headers.get("if-none-exist")
         if method != "POST" and identifier is None:
@@ -106,14 +107,18 @@ class WriteRoutes:
             has_other_way = "transaction" in self.reads.interface.bundles
             raise RequestError(replace(NO_METHOD, text=NEEDS_DOCUMENT.text) if has_other_way else NO_METHOD)
         query = await self.authenticate(request, "Binary", "c")
-        if not query.caller.is_patient:  # Refuse somebody who is not on the staff list before a large body is received.
-            await self.reads.directory.member(query.caller)
+        await self._require_writer(query)
         binary, upload = await receive_binary(request, self.file_space)
         token, file = await received_file(binary, upload.long_files, upload.scratch)
         sent = WriteRequest("POST", "Binary", data=json.dumps(binary).encode())
         stored = await self.records.write(query, sent, {token: file})
         reply = WriteReply(self.reads.urls, "Binary", stored, True, self.has_versioned_locations)
         return stored_file_reply(reply, binary, file, preference(request, "return"))
+
+    async def _require_writer(self, query: RecordQuery) -> None:
+        """Refuse somebody who is not on the staff list, or is suspended. The chain does not decide writes."""
+        if not query.caller.is_patient:
+            (await self.reads.directory.member(query.caller)).active()
 
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.
@@ -144,6 +149,8 @@ class WriteRoutes:
         bases = [*filter(None, (self.reads.urls.base, self.reads.urls.upstream, self.reads.directory.people))]
         sent = await submission(upload.data, upload.long_files, upload.scratch, bases)
         entries, writes = split_transaction(with_temporary_ids(sent.data))
+        if writes is not None:
+            await self._require_writer(query)
         stored = () if writes is None else await self.records.transact(query, writes, sent.files)
         if self.has_versioned_locations:
             stored = [*map(with_versioned_location, stored)]

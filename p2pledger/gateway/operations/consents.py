@@ -175,7 +175,7 @@ class ConsentHandler:
 
         Raise DENIED if the patient is unknown, or the caller is neither the patient nor a clerk.
         """
-        is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).reader.roles
+        is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).active().roles
         pid = await self.directory.pid(patient) if is_theirs and query.is_about(patient) else None
         if pid is None:
             raise RequestError(DENIED)

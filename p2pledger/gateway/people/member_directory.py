@@ -20,7 +20,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKind
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.errors import DENIED, NOT_ENROLLED
+from p2pledger.gateway.errors import DENIED, NOT_ENROLLED, SUSPENDED
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
@@ -71,6 +71,12 @@ class Practitioner:
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
     groups: ReaderGroups = _NO_GROUPS
     """Whether the groups in `reader` are known, and whether the person is suspended."""
+
+    def active(self) -> Reader:
+        """Return `reader`, for a request that the chain does not decide. Raise SUSPENDED if the chain would refuse."""
+        if self.groups.is_suspended:
+            raise RequestError(SUSPENDED)
+        return self.reader
 
 
 class _ExpiringCache(Generic[K, V]):

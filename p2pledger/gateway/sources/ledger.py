@@ -101,7 +101,7 @@ async def search_ledger(
 async def authorised_pid(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:
     """Return the patient's pid. Raise DENIED for everybody but the patient and the organisation's auditors."""
     pid = await directory.pid(patient)
-    is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).reader.roles
+    is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).active().roles
     if pid is None or not is_theirs or not query.is_about(patient):
         raise RequestError(DENIED)
     return pid

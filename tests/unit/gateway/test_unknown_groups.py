@@ -19,10 +19,13 @@ from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import EnrolledReply
 from p2pledger.wallet.consents import grant_consent, issue_credential
+from tests.consents import consent, permit
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
+from tests.unit.gateway.test_hidden_records import transaction
 from tests.unit.gateway.test_restrictions import restrict
 
 pytestmark = pytest.mark.slow
+NEW = observation("new", subject={"reference": "Patient/ann"})
 
 
 async def statuses(place):
@@ -164,6 +167,33 @@ async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path):
         assert await statuses(place) == [403, 403, 403]
         place.node.is_stuck = True
         assert await statuses(place) == [403, 503, 403]
+
+
+@pytest.mark.parametrize(
+    ("who", "method", "path", "body", "status"),
+    [
+        ("dr-weber", "POST", "Observation", NEW, 201),
+        ("dr-weber", "POST", "", transaction(NEW), 200),
+        ("audit", "GET", "AuditEvent?patient=ann", None, 200),
+        ("clerk", "POST", "Consent", consent(permit()), 201),
+    ],
+)
+async def test_a_suspension_stops_what_the_chain_does_not_decide(tmp_path, who, method, path, body, status):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        place.patient("ann")
+        place.consent("ann")
+
+        async def send():
+            headers = place.token(who, "user/*.cruds")
+            return await place.http.request(method, f"{place.url}/{path}", json=body, headers=headers)
+
+        assert (await send()).status_code == status
+        directory = place.running.directory
+        suspension = IdentitySuspend(directory._enrolments[who].did)
+        await place.running.ledger.as_account(place.organisation.account).submit(suspension)
+        directory._staff._values.clear()
+        refused = await send()
+        assert (refused.status_code, "suspended" in refused.text) == (403, True)
 
 
 async def test_fresh_groups_from_the_staff_list_replace_older_ones_from_the_chain():
