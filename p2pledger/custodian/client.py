@@ -455,10 +455,9 @@ class CustodianClient:
         reply = await self._ask_if_supported(GetStaffRevision(), StaffRevision)
         return None if reply is None else reply.revision
 
-    async def staff_groups(self, subject: str) -> tuple[bytes, ...] | None:
+    async def staff_groups(self, subject: str) -> StaffGroups | None:
         """Return a person's groups as the staff list will make them, or None if the service is too old to say."""
-        reply = await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
-        return None if reply is None else reply.groups
+        return await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
 
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """Have the organisation cosign a break-the-glass request. `slip` is the access statement with the reason."""

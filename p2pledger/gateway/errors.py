@@ -21,7 +21,7 @@ DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this 
 NOT_ENROLLED = Fault(
     403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
 )
-SUSPENDED = Fault(403, "forbidden", "You or your organisation are suspended on the ledger. Ask your administrator.")
+SUSPENDED = Fault(403, "forbidden", "You are suspended on the ledger. Ask your administrator.")
 NO_SCOPE = Fault(
     403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
 )

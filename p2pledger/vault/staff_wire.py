@@ -49,6 +49,8 @@ class StaffGroups(Record, frozen=True, tag=232):
     """The groups that the staff list gives a person, and those of their other credentials."""
 
     groups: tuple[Bytes16, ...]
+    is_suspended: bool = False
+    """Whether somebody has suspended the person on the chain, although they are on the staff list."""
 
 
 StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups

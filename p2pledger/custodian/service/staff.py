@@ -249,14 +249,18 @@ class Staff:
         """
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
         groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)]
+        is_suspended = False
         if known is not None:
             try:
                 with trio.fail_after(_CREDENTIALS_WAIT_S):
+                    identity = await self._identity(known)
                     held = await ReaderDirectory(self.ledger).credentials(known.did)
             except trio.TooSlowError:
                 raise Unavailable("no node said in time which credentials this person has") from None
             groups += (group for one in held if one.role not in (known.role, employee.role) for group in one.groups)
-        return StaffGroups(tuple(Bytes16(one.handle) for one in groups))
+            # If it was we who suspended the person, their return to the list will resume them.
+            is_suspended = identity is not None and identity.is_suspended and not known.is_suspended
+        return StaffGroups(tuple(Bytes16(one.handle) for one in groups), is_suspended)
 
     async def report(self) -> StaffReport:
         """Return the values in the staff list, and what they grant now."""
@@ -302,8 +306,12 @@ class Staff:
 
     async def _is_registered(self, person: Enrolled) -> bool:
         """Return whether this person is already registered with this key, for example through another gateway."""
+        identity = await self._identity(person)
+        return identity is not None and identity.key == person.account
+
+    async def _identity(self, person: Enrolled) -> Identity | None:
         data = await self.ledger().current(state_keys.identity(person.did))
-        return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key == person.account
+        return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
 
     async def _update_credential(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
         """Update a person's credential to match the staff list, and return when to check again."""

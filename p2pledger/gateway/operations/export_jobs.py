@@ -233,6 +233,7 @@ class Exports:
         self._source: ExportSource = (
             VaultExport(records) if isinstance(records, VaultReader) else OverlayExport(records)
         )
+        self._directory = records.directory if isinstance(records, VaultReader) else records.authoriser.directory
         self._nursery, self._now_s = nursery, now_s
         self._launched: dict[str, trio.CancelScope] = {}
         """The jobs that this process runs, or that wait here for their turn."""
@@ -257,6 +258,8 @@ class Exports:
 
     async def download(self, query: RecordQuery, job: str, name: str) -> Download:
         """Return the lines of a file that the reader may see now."""
+        if not query.caller.is_patient:  # The chain decided the export, but is not asked about a download.
+            (await self._directory.member(query.caller)).active()
         manifest = await self._manifest(job, await trio.to_thread.run_sync(self.files.state, owner_of(query), job))
         file = None if manifest is None else next((one for one in manifest.files if one.name == name), None)
         if manifest is None or file is None:

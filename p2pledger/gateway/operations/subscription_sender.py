@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import DENIED, INTERNAL_ERROR, NOT_ENROLLED, fault_of
+from p2pledger.gateway.errors import DENIED, INTERNAL_ERROR, NOT_ENROLLED, SUSPENDED, fault_of
 from p2pledger.gateway.operations.subscription_store import EndpointCheck, Subscription, SubscriptionStore
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.single_jobs import run_single
@@ -82,7 +82,7 @@ class SubscriptionSender:
     async def current_state(self, subscription: Subscription) -> str:
         """Return the current state of what a subscription watches, in the form of `Subscription.told`.
 
-        Raise DENIED or NOT_ENROLLED if the subscriber may not see it.
+        Raise DENIED, NOT_ENROLLED or SUSPENDED if the subscriber may not see it.
         """
         subscriber = Bearer(
             issuer=subscription.issuer,
@@ -122,7 +122,7 @@ class SubscriptionSender:
         try:
             state = await self.current_state(subscription)
         except RequestError as failure:
-            if failure.fault not in (DENIED, NOT_ENROLLED):
+            if failure.fault not in (DENIED, NOT_ENROLLED, SUSPENDED):
                 raise
             await self.subscriptions.change(replace(subscription, is_over=True))
             return

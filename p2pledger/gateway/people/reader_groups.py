@@ -28,7 +28,7 @@ class ReaderGroups:
     """All of the groups, or None if they are unknown."""
     seen_ms: int = 0
     is_suspended: bool = False
-    """Whether the chain was last seen to have suspended the reader or the organisation."""
+    """Whether the chain was last seen to have suspended the reader."""
 
 
 class GroupLookup:
@@ -65,7 +65,7 @@ class GroupLookup:
         with trio.move_on_after(self._timeout_s * (3 if known.handles is None else 1)):  # Or else we must refuse.
             try:
                 if (listed := await self._custodian.staff_groups(subject)) is not None:
-                    return ReaderGroups(listed, now_ms, known.is_suspended)
+                    return ReaderGroups(listed.groups, now_ms, known.is_suspended or listed.is_suspended)
                 reason = "the vault service is too old to say; upgrade it"
             except P2PLedgerError as error:
                 reason = str(error)
@@ -74,5 +74,7 @@ class GroupLookup:
 
 
 def _may_change_groups(earlier: EnrolledReply, found: EnrolledReply) -> bool:
-    """Return whether the staff list may now give a person other groups. A deferred enrolment can hold any change."""
-    return earlier.may_break_glass != found.may_break_glass or (found.is_waiting and not earlier.is_waiting)
+    """Return whether the staff list may now give a person other groups."""
+    if (earlier.role, earlier.may_break_glass) != (found.role, found.may_break_glass):
+        return True
+    return found.may_break_glass and found.is_waiting and not earlier.is_waiting  # It may be another emergency group.

@@ -18,6 +18,7 @@ from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import EnrolledReply
+from p2pledger.vault.staff_wire import StaffGroups
 from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.consents import consent, permit
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
@@ -151,22 +152,57 @@ async def test_a_node_that_hangs_does_not_shorten_the_list_of_groups(tmp_path, m
         await exclude_from_one_chart(place)
         custodian, ward = place.running.directory.custodian, await join_ward(place)
         personal = personal_group(place.organisation.custodian, "dr-weber")
-        assert await custodian.staff_groups("dr-weber") == (personal, ward)
+        assert (await custodian.staff_groups("dr-weber")).groups == (personal, ward)
         monkeypatch.setattr(ReaderDirectory, "credentials", lambda *_: trio.sleep_forever())
         monkeypatch.setattr(staff, "_CREDENTIALS_WAIT_S", 0.01)
         with pytest.raises(Unavailable):
             await custodian.staff_groups("dr-weber")
 
 
-async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path):
+async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path, monkeypatch):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         await exclude_from_one_chart(place)
-        did = place.running.directory._enrolments["dr-weber"].did
-        await place.running.ledger.as_account(place.organisation.account).submit(IdentitySuspend(did))
+        await suspend(place, "dr-weber")
         restart(place)
         assert await statuses(place) == [403, 403, 403]
         place.node.is_stuck = True
         assert await statuses(place) == [403, 503, 403]
+        restart(place)
+        place.staff("dr-weber,nurse,")
+        monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+        assert await statuses(place) == [403, 503, 403], "with a new role that has to be deferred"
+
+
+async def suspend(place, who):
+    directory = place.running.directory
+    suspension = IdentitySuspend(directory._enrolments[who].did)
+    await place.running.ledger.as_account(place.organisation.account).submit(suspension)
+    directory._staff._values.clear()
+
+
+async def test_a_suspension_stops_the_download_of_a_finished_export(tmp_path):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        place.patient("ann", observation("pulse"))
+        place.consent("ann")
+        job = (await place.get("Patient/ann/$export?_type=Observation", Prefer="respond-async")).headers
+        while (status := await place.http.get(job["content-location"], headers=place.token())).status_code == 202:
+            await trio.sleep(0.05)
+        file = status.json()["output"][0]["url"]
+        assert "pulse" in (await place.http.get(file, headers=place.token())).text
+        await suspend(place, "dr-weber")
+        assert (await place.http.get(file, headers=place.token())).status_code == 403
+
+
+async def test_a_suspension_ends_an_auditors_subscription(tmp_path):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        place.patient("ann")
+        channel = {"type": "rest-hook", "endpoint": f"http://127.0.0.1:{place.told_at}/x"}
+        wanted = {"status": "requested", "reason": "x", "criteria": "AuditEvent?patient=ann", "channel": channel}
+        body, headers = {"resourceType": "Subscription", **wanted}, place.token("audit", "user/*.cruds")
+        assert (await place.http.post(f"{place.url}/Subscription", json=body, headers=headers)).status_code == 201
+        await suspend(place, "audit")
+        await place.running.subscription_sender.notify_once()
+        assert (await place.get("Subscription", "audit")).json()["entry"][0]["resource"]["status"] == "off"
 
 
 @pytest.mark.parametrize(
@@ -188,10 +224,7 @@ async def test_a_suspension_stops_what_the_chain_does_not_decide(tmp_path, who, 
             return await place.http.request(method, f"{place.url}/{path}", json=body, headers=headers)
 
         assert (await send()).status_code == status
-        directory = place.running.directory
-        suspension = IdentitySuspend(directory._enrolments[who].did)
-        await place.running.ledger.as_account(place.organisation.account).submit(suspension)
-        directory._staff._values.clear()
+        await suspend(place, who)
         refused = await send()
         assert (refused.status_code, "suspended" in refused.text) == (403, True)
 
@@ -204,7 +237,7 @@ async def test_fresh_groups_from_the_staff_list_replace_older_ones_from_the_chai
         return SimpleNamespace(roles=("nurse",), groups=(b"person", b"ward"))
 
     async def staff_groups(_):
-        return (b"person",)
+        return StaffGroups((b"person",))
 
     lookup = GroupLookup(SimpleNamespace(reader=reader, staff_groups=staff_groups), 1, 2.0)
     first = EnrolledReply(bytes(16), "nurse", 1)
@@ -214,16 +247,18 @@ async def test_fresh_groups_from_the_staff_list_replace_older_ones_from_the_chai
 
 
 @pytest.mark.parametrize(
-    ("change", "age_ms", "handles"),
+    ("may_break", "change", "age_ms", "handles"),
     [
-        ({}, KEPT_MS - 1, (b"ward",)),
-        ({}, KEPT_MS, None),
-        ({"is_waiting": True}, 1, None),
-        ({"may_break_glass": True}, 1, None),
+        (False, {}, KEPT_MS - 1, (b"ward",)),
+        (False, {}, KEPT_MS, None),
+        (False, {"is_waiting": True}, 1, (b"ward",)),
+        (True, {"is_waiting": True}, 1, None),
+        (False, {"may_break_glass": True}, 1, None),
+        (False, {"role": "physician"}, 1, None),
     ],
 )
-async def test_the_last_groups_count_for_a_day_unless_they_may_have_changed(change, age_ms, handles):
-    keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
+async def test_the_last_groups_count_for_a_day_unless_they_may_have_changed(may_break, change, age_ms, handles):
+    keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1, may_break)
 
     async def reader(_):
         return SimpleNamespace(roles=("nurse",), groups=(b"ward",))
