@@ -144,6 +144,7 @@ class MemberDirectory:
         valid_ms = _REVISION_RETRY_MS
         with trio.move_on_after(_REVISION_TIMEOUT_S), suppress(P2PLedgerError):
             self._revision, valid_ms = await self.custodian.staff_revision() or self._revision, _REVISION_MS
+        self._groups.is_service_down = valid_ms == _REVISION_RETRY_MS
         return self.ledger.time.now_ms() + valid_ms, self._revision
 
     async def reader(self, caller: Bearer) -> Practitioner:

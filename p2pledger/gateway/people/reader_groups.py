@@ -37,30 +37,40 @@ class GroupLookup:
     def __init__(self, custodian: CustodianClient, people_max: int, timeout_s: float) -> None:
         self._custodian, self._timeout_s = custodian, timeout_s
         self._known = LRUCache[bytes, ReaderGroups](people_max)
+        self.is_service_down = False
+        """Set while the service is known not to answer, so that readers whose groups are known do not wait for it."""
 
     async def of(
         self, subject: str, keys: PersonKeys, found: EnrolledReply, earlier: EnrolledReply | None, now_ms: int
     ) -> ReaderGroups:
-        """Return a person's groups. `found` is their enrolment, which is `earlier` itself if the service is down."""
+        """Return a person's groups. `found` is their enrolment, which is `earlier` itself if it was not confirmed."""
         known = self._known.get(keys.did, ReaderGroups())
         if now_ms - known.seen_ms >= KEPT_MS or (earlier is not None and _may_change_groups(earlier, found)):
             known = replace(known, handles=None)
-        if found is not earlier or known.handles is None:
-            known = self._known[keys.did] = await self._fetch(subject, keys, found, known, now_ms)
-        return known
+        may_keep = found is earlier and known.handles is not None
+        if may_keep and self.is_service_down:
+            return known
+        seen = None if found.is_waiting else await self._on_chain(keys, found, now_ms)
+        if seen is None or seen.is_suspended:
+            known = replace(known, is_suspended=known.is_suspended or seen is not None)
+            seen = known if may_keep else await self._by_list(subject, known, now_ms)
+        self._known[keys.did] = seen
+        return seen
 
-    async def _fetch(
-        self, subject: str, keys: PersonKeys, found: EnrolledReply, known: ReaderGroups, now_ms: int
-    ) -> ReaderGroups:
-        if not found.is_waiting:
-            with trio.move_on_after(self._timeout_s):
-                try:
-                    described = await self._custodian.reader(keys.account)
-                    if found.role in described.roles:  # Our node may not show a new credential yet.
-                        return ReaderGroups(described.groups, now_ms)
-                except P2PLedgerError as error:
-                    if isinstance(error, Rejected) and error.code is Code.E_SUSPENDED:
-                        known = replace(known, is_suspended=True)
+    async def _on_chain(self, keys: PersonKeys, found: EnrolledReply, now_ms: int) -> ReaderGroups | None:
+        """Return a person's groups or their suspension, or None if the chain does not say."""
+        with trio.move_on_after(self._timeout_s):
+            try:
+                described = await self._custodian.reader(keys.account)
+                if found.role in described.roles:  # Our node may not show a new credential yet.
+                    return ReaderGroups(described.groups, now_ms)
+            except P2PLedgerError as error:
+                if isinstance(error, Rejected) and error.code is Code.E_SUSPENDED:
+                    return ReaderGroups(is_suspended=True)
+        return None
+
+    async def _by_list(self, subject: str, known: ReaderGroups, now_ms: int) -> ReaderGroups:
+        """Return a person's groups as the staff list will make them, or `known` if the service does not say."""
         reason = "no answer in time"
         with trio.move_on_after(self._timeout_s * (3 if known.handles is None else 1)):  # Or else we must refuse.
             try:

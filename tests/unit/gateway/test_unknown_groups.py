@@ -173,6 +173,15 @@ async def test_a_suspended_reader_sees_nothing_without_a_quorum(tmp_path, monkey
         assert await statuses(place) == [403, 503, 403], "with a new role that has to be deferred"
 
 
+async def test_a_suspension_is_noticed_while_a_known_readers_new_role_waits_for_a_quorum(tmp_path):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        await suspend(place, "dr-weber")
+        place.staff("dr-weber,nurse,")
+        place.node.is_stuck = True
+        assert await statuses(place) == [403, 503, 403]
+
+
 async def suspend(place, who):
     directory = place.running.directory
     suspension = IdentitySuspend(directory._enrolments[who].did)
