@@ -223,7 +223,7 @@ first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol versio
 rolling-upgrade: $(VENV)/.dev  ## upgrade a consortium of the previous release under load, and run examples/ against it; needs the Git history
 	$(PYTEST) --group upgrade
 
-released-programs: $(VENV)/.dev  ## the programs of releases 0.2.0 and 0.3.0 against today's nodes; needs the Git history
+released-programs: $(VENV)/.dev  ## the programs of every release since 0.2.0 against today's nodes; needs the Git history
 	$(PYTEST) $(BY_FILE) --group releases
 
 renewals: $(VENV)/.dev  ## every member's disk is replaced in turn, with real processes

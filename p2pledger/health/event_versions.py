@@ -16,10 +16,8 @@ _SECOND = frozenset(
     {*range(1, 15), *range(20, 25), 30, 31, 32, 33, 36, 37, 40, *range(44, 48), *range(50, 61), *range(70, 75)}
     | {76, 82, 83, 90, *range(100, 105), 110}
 )
-EVENT_TAGS: Mapping[int, frozenset[int]] = {
-    2: _SECOND,
-    3: _SECOND | {61, 63, 65, 66, 67, 68, 69, 86, 87, 106, 112, 114, 120},
-}
+_THIRD = _SECOND | {61, 63, 65, 66, 67, 68, 69, 86, 87, 106, 112, 114, 120}
+EVENT_TAGS: Mapping[int, frozenset[int]] = {2: _SECOND, 3: _THIRD, 4: _THIRD | {27, 28, 34, 89, 115}}
 """The tags of the events that the release of each protocol version can decode."""
 _ACCESS_DECIDED = AccessDecided.__struct_config__.tag
 _PAPER = encode("paper")

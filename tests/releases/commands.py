@@ -1,4 +1,4 @@
-"""The commands of both releases that read the chain, with something that their output must contain.
+"""The commands of the releases that read the chain, with something that their output must contain.
 
 They have the names of release 0.2.0, which 0.3.0 still accepts.
 """

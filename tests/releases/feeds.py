@@ -8,7 +8,7 @@ from p2pledger.health.registry import decode_event
 from tests.releases.consortium import Consortium
 
 _SECOND = ("access", "consent", "break-glass", "recovery", "release", "erasure", "integrity")
-TOPICS = {"0.2.0": _SECOND, "0.3.0": (*_SECOND, "contract")}
+TOPICS = {"0.2.0": _SECOND, "0.3.0": (*_SECOND, "contract"), "0.4.0": (*_SECOND, "contract", "consent-settings")}
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Commands and libraries of releases 0.2.0 and 0.3.0 work with new nodes, after everything new has been used."""
+"""Commands and libraries of every release since 0.2.0 work with new nodes, after everything new has been used."""
 
 import json
 from collections.abc import Iterator
@@ -41,7 +41,7 @@ def test_a_member_gets_every_event_that_its_release_knows(consortium: Consortium
 
 @each_release
 def test_a_subscriber_with_several_nodes_gets_a_paper_patients_events(consortium: Consortium, release: str) -> None:
-    """Both releases send the same subscription here, one after the other."""
+    """The releases send the same subscription here, one after the other."""
     feeds.check(consortium, release, ("access", "consent"), PAPER_PATIENT, nodes=2)
 
 
@@ -51,7 +51,7 @@ def test_both_releases_can_start_at_an_event_that_only_one_of_them_knows(consort
         feeds.check(consortium, release, ("recovery",), first=first)
 
 
-@pytest.mark.parametrize(("release", "version"), [("0.2.0", 2), ("0.3.0", 3)])
+@pytest.mark.parametrize(("release", "version"), [("0.2.0", 2), ("0.3.0", 3), ("0.4.0", 4)])
 def test_blocks_have_every_event_that_the_release_knows(consortium: Consortium, release: str, version: int) -> None:
     events = feeds.events_of(consortium, release)
     tags = consortium.library(release, "read_blocks", consortium.chain.height)

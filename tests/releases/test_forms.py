@@ -12,10 +12,18 @@ from p2pledger.health.registry import AnyEvent
 from p2pledger.network.client_version import declaring_nonce
 from tests.releases.forms import forms
 
-RELEASED_TOPICS = {"access", "consent", "break-glass", "recovery", "release", "erasure", "integrity", "contract"}
-NEVER_READ = {
-    "ReleaseEntry",  # Its label may say "probe", but a node neither stores nor sends such an entry.
+RELEASED_TOPICS = {
+    "access",
+    "consent",
+    "break-glass",
+    "recovery",
+    "release",
+    "erasure",
+    "integrity",
+    "contract",
+    "consent-settings",
 }
+NEVER_READ = set[str]()
 """Records that accept new values, none of which reaches a released program."""
 
 

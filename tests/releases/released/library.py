@@ -1,4 +1,4 @@
-"""A program written against the library of release 0.2.0, which 0.3.0 has to run as well.
+"""A program written against the library of release 0.2.0, which later ones have to run as well.
 
     library.py HOME NODES FUNCTION [ARGUMENT...]
 
