@@ -74,4 +74,5 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         directory.cosigner(query.caller.subject),
         is_waiting=member.is_waiting,
         caller=query.caller,
+        is_suspended=member.groups.is_suspended,
     )

@@ -49,8 +49,10 @@ class GroupLookup:
             known = replace(known, handles=None)
         may_keep = found is earlier and known.handles is not None
         if may_keep and self.is_service_down:
-            return known
+            return _fall_back_on(known, "the vault service does not answer")
         seen = None if found.is_waiting else await self._on_chain(keys, found, now_ms)
+        if seen is None and may_keep:
+            return _fall_back_on(known, "the vault service confirmed neither the reader's role nor their groups")
         if seen is None or seen.is_suspended:
             known = replace(known, is_suspended=known.is_suspended or seen is not None)
             seen = known if may_keep else await self._by_list(subject, known, now_ms)
@@ -79,8 +81,13 @@ class GroupLookup:
                 reason = "the vault service is too old to say; upgrade it"
             except P2PLedgerError as error:
                 reason = str(error)
-        _log.warning("groups_not_looked_up", reason=reason, is_refused=known.handles is None)
-        return known
+        return _fall_back_on(known, reason)
+
+
+def _fall_back_on(known: ReaderGroups, reason: str) -> ReaderGroups:
+    """Log why a person's groups could not be looked up, and return what was known before."""
+    _log.warning("groups_not_looked_up", reason=reason, is_refused=known.handles is None)
+    return known
 
 
 def _may_change_groups(earlier: EnrolledReply, found: EnrolledReply) -> bool:

@@ -15,7 +15,7 @@ from p2pledger.gateway.people.reader_groups import KEPT_MS, GroupLookup, ReaderG
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.health.identity.credentials import Group
-from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import EnrolledReply
 from p2pledger.vault.staff_wire import StaffGroups
@@ -182,6 +182,31 @@ async def test_a_suspension_is_noticed_while_a_known_readers_new_role_waits_for_
         assert await statuses(place) == [403, 503, 403]
 
 
+async def test_a_suspended_reader_cannot_break_the_glass_until_they_are_resumed(tmp_path):
+    async with place_in(tmp_path, rules=4, leases=NO_LEASES) as place:
+        rows = "subject,role,until,emergency\ngateway,clerk,,\ndr-weber,physician,,er\n"
+        (place.folder / "staff.csv").write_text(rows)
+        place.patient("ann", observation("pulse"))
+
+        async def break_glass():
+            token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
+            emergency = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"}
+            return await place.get("Observation?patient=ann", **token, **emergency)
+
+        assert ids(await break_glass()) == ["pulse"]
+        await suspend(place, "dr-weber")
+        assert (await break_glass()).status_code == 403
+        place.node.is_stuck = True
+        assert ((await break_glass()).status_code, place.running.journal.shown) == (503, 0)
+        place.node.is_stuck = False
+        resumption = IdentityResume(place.running.directory._enrolments["dr-weber"].did)
+        await place.running.ledger.as_account(place.organisation.account).submit(resumption)
+        place.chain.now_ms += 6_000
+        place.chain.tick()
+        place.node.is_stuck = True
+        assert ids(await break_glass()) == ["pulse"]
+
+
 async def suspend(place, who):
     directory = place.running.directory
     suspension = IdentitySuspend(directory._enrolments[who].did)
@@ -294,3 +319,21 @@ async def test_a_suspension_is_noticed_although_the_enrolment_has_not_changed():
     found = EnrolledReply(bytes(16), "nurse", 1)
     seen = [(await lookup.of("nina", keys, replace(found), found, 0)).is_suspended for _ in range(3)]
     assert seen == [False, True, False]
+
+
+@pytest.mark.parametrize("is_service_down", [False, True])
+async def test_a_failed_lookup_is_logged_while_the_enrolment_is_unconfirmed(is_service_down):
+    keys, found = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
+
+    async def reader(_):
+        return SimpleNamespace(roles=("nurse",), groups=(b"ward",))
+
+    custodian = SimpleNamespace(reader=reader)
+    lookup = GroupLookup(custodian, 1, 2.0)
+    with capture_logs() as logs:
+        await lookup.of("nina", keys, found, None, 0)
+        await lookup.of("nina", keys, found, found, 1)
+        assert logs == []
+        custodian.reader, lookup.is_service_down = fail, is_service_down
+        assert await lookup.of("nina", keys, found, found, 2) == ReaderGroups((b"ward",), 1)
+    assert [(one["event"], one["is_refused"]) for one in logs] == [("groups_not_looked_up", False)]
