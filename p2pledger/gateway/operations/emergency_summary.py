@@ -1,8 +1,10 @@
 """Open the emergency summary that a patient has left with us, for staff who break the glass.
 
-It can be opened even while the chain cannot decide: the reader signs for it first, and the log gets the entry later.
+It can be opened even while the chain cannot decide, if the chain's last known state allows it: the reader signs for it
+first, and the log gets the entry later.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.gateway.disclosure import gate
@@ -16,14 +18,22 @@ from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.emergency import sign_opening
-from p2pledger.http.errors import RequestError
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import PreparedReply
 
 _TRIES = 3
 """How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
+_CONSENTS_UNKNOWN = Fault(
+    503,
+    "transient",
+    "The gateway cannot check whether this patient allows emergency access. Try again, or ask your administrator to "
+    "open the summary with `p2pledger access emergency open`.",
+    retry_s=10,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,25 +60,31 @@ class EmergencySummaries:
             if failure.fault is not NOT_FOUND:
                 raise
             return None
-        allowed = None
+        requests = await self._plan(requester, pid)
         try:
-            allowed = await self._open_with_decision(requester, pid)
-        except (Unavailable, PeerFault):
-            pass
-        except RequestError as failure:
-            if failure.fault is not NO_LEDGER:
+            grant, content = await self._open_with_decision(requester, pid, requests)
+        except (Unavailable, PeerFault, RequestError) as failure:
+            is_outage = not isinstance(failure, RequestError) or failure.fault is NO_LEDGER
+            if not (is_outage and any(one.should_allow and not one.needs_chain for one in requests)):
                 raise
-        grant, content = allowed or (
-            Grant(Basis.JOURNAL, pid, requester.purpose),
-            await self._open_offline(query, requester, pid, prepared),
-        )
+            grant = Grant(Basis.JOURNAL, pid, requester.purpose)
+            content = await self._open_offline(query, requester, pid, prepared)
         return await gate.release_document(query, LogEntry("operation"), grant, content)
 
-    async def _open_with_decision(self, requester: Requester, pid: bytes) -> tuple[Grant, bytes]:
+    async def _plan(self, requester: Requester, pid: bytes) -> list[Request]:
+        """Return the access requests, which say what the chain should decide. Raises RequestError."""
+        try:
+            chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
+        except (Unavailable, PeerFault) as error:
+            raise RequestError(_CONSENTS_UNKNOWN, str(error)) from error
+        return chart.plan(requester, ordinary)
+
+    async def _open_with_decision(
+        self, requester: Requester, pid: bytes, requests: Sequence[Request]
+    ) -> tuple[Grant, bytes]:
         """Ask the chain, and return the summary. Raise DENIED, or NO_LEDGER or Unavailable if it cannot decide."""
-        chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
-        requests = chart.plan(requester, ordinary)
-        outcome = await self.decisions.decide(requester, requests, may_wait=False)
+        is_refused = not any(one.should_allow for one in requests)  # A refusal can wait in the gateway's journal.
+        outcome = await self.decisions.decide(requester, requests, may_wait=is_refused)
         if not outcome.places:
             raise RequestError(DENIED)
         content = await self.directory.custodian.summary(requests[0].operation.access_id, requester.keys.account)

@@ -44,7 +44,7 @@ class GroupLookup:
         self, subject: str, keys: PersonKeys, found: EnrolledReply, earlier: EnrolledReply | None, now_ms: int
     ) -> ReaderGroups:
         """Return a person's groups. `found` is their enrolment, which is `earlier` itself if it was not confirmed."""
-        known = self._known.get(keys.did, ReaderGroups())
+        known = before = self._known.get(keys.did, ReaderGroups())
         if now_ms - known.seen_ms >= KEPT_MS or (earlier is not None and _may_change_groups(earlier, found)):
             known = replace(known, handles=None)
         may_keep = found is earlier and known.handles is not None
@@ -53,11 +53,15 @@ class GroupLookup:
         seen = None if found.is_waiting else await self._on_chain(keys, found, now_ms)
         if seen is None and may_keep:
             return _fall_back_on(known, "the vault service confirmed neither the reader's role nor their groups")
-        if seen is None or seen.is_suspended:
-            known = replace(known, is_suspended=known.is_suspended or seen is not None)
-            seen = known if may_keep else await self._by_list(subject, known, now_ms)
-        self._known[keys.did] = seen
-        return seen
+        if seen is not None:
+            known = replace(known, is_suspended=True) if seen.is_suspended else seen
+        if seen is None or seen.is_suspended or found is earlier:  # The staff list may be ahead of the chain.
+            known = await self._by_list(subject, known, now_ms)
+        latest = self._known.get(keys.did, before)
+        if latest is not before and latest.is_suspended:  # A concurrent lookup may have seen a later state.
+            known = replace(known, is_suspended=True)
+        self._known[keys.did] = known
+        return known
 
     async def _on_chain(self, keys: PersonKeys, found: EnrolledReply, now_ms: int) -> ReaderGroups | None:
         """Return a person's groups or their suspension, or None if the chain does not say."""
@@ -77,7 +81,7 @@ class GroupLookup:
         with trio.move_on_after(self._timeout_s * (3 if known.handles is None else 1)):  # Or else we must refuse.
             try:
                 if (listed := await self._custodian.staff_groups(subject)) is not None:
-                    return ReaderGroups(listed.groups, now_ms, known.is_suspended or listed.is_suspended)
+                    return ReaderGroups(listed.groups, now_ms, listed.is_suspended)
                 reason = "the vault service is too old to say; upgrade it"
             except P2PLedgerError as error:
                 reason = str(error)

@@ -7,11 +7,15 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import Code
 from p2pledger.records.emergency import seal_summary
-from tests.unit.gateway.place import Place
+from p2pledger.wallet.consents import grant_consent
+from tests.unit.gateway.place import HOUR_MS, Place
+from tests.unit.gateway.test_unknown_groups import fail, suspend
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
@@ -97,3 +101,32 @@ async def test_a_summary_in_plain_text_comes_out_of_a_batch_as_a_binary(ward: Pl
     batch = {"resourceType": "Bundle", "type": "batch", "entry": entries}
     (entry,) = (await ward.http.post(ward.url, json=batch, headers=token | headers)).json()["entry"]
     assert (entry["response"]["status"], b64decode(entry["resource"]["data"])) == ("200", b"penicillin")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("failing", "status"), [(None, 403), ("chart", 503), ("cosign_emergency", 503)])
+async def test_no_outage_opens_the_summary_of_a_patient_who_forbids_it(ward, monkeypatch, failing, status):
+    ann, now_ms = ward.people["ann"], ward.chain.now_ms
+    ward.submit(ann, grant_consent(ann, b"z" * 16, (), ["TREAT"], now_ms, now_ms + HOUR_MS, btg="never")[0])
+    assert (await summary(ward, "ben")).status_code == 200
+    ward.node.is_stuck = True
+    if failing:
+        monkeypatch.setattr(CustodianClient, failing, fail)
+    assert ((await summary(ward)).status_code, len(shelf(ward).unanchored())) == (status, 0)
+    assert (len(ward.running.journal), ward.running.journal.shown) == (int(status == 403), 0)
+
+
+@pytest.mark.slow
+async def test_a_suspended_reader_opens_no_summary(ward):
+    assert (await summary(ward)).status_code == 200
+    await suspend(ward, "dr-weber")
+    assert (await summary(ward)).status_code == 403
+    ward.node.is_stuck = True
+    assert ((await summary(ward)).status_code, len(shelf(ward).unanchored())) == (503, 0)
+
+
+@pytest.mark.slow
+async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_try_again(ward, monkeypatch):
+    monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+    ward.node.is_stuck = True
+    assert [(await summary(ward, who=who)).status_code for who in ("dr-weber", "dr-klein")] == [503, 403]

@@ -1,6 +1,7 @@
 """A reader whose groups the chain cannot tell may be in the one that a patient has excluded."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -328,7 +329,7 @@ async def test_a_failed_lookup_is_logged_while_the_enrolment_is_unconfirmed(is_s
     async def reader(_):
         return SimpleNamespace(roles=("nurse",), groups=(b"ward",))
 
-    custodian = SimpleNamespace(reader=reader)
+    custodian = SimpleNamespace(reader=reader, staff_groups=AsyncMock(return_value=StaffGroups((b"ward",))))
     lookup = GroupLookup(custodian, 1, 2.0)
     with capture_logs() as logs:
         await lookup.of("nina", keys, found, None, 0)
@@ -337,3 +338,34 @@ async def test_a_failed_lookup_is_logged_while_the_enrolment_is_unconfirmed(is_s
         custodian.reader, lookup.is_service_down = fail, is_service_down
         assert await lookup.of("nina", keys, found, found, 2) == ReaderGroups((b"ward",), 1)
     assert [(one["event"], one["is_refused"]) for one in logs] == [("groups_not_looked_up", False)]
+
+
+IN_WARD, IS_SUSPENDED = SimpleNamespace(roles=("nurse",), groups=(b"ward",)), Rejected(Code.E_SUSPENDED, "suspended")
+
+
+@pytest.mark.parametrize(
+    ("on_chain", "is_waiting"),
+    [([IN_WARD, IN_WARD], False), ([IN_WARD, IS_SUSPENDED], False), ([IS_SUSPENDED], True)],
+    ids=["moved", "listed again", "resumed"],
+)
+async def test_the_staff_list_counts_while_an_enrolment_waits_for_a_quorum(on_chain, is_waiting):
+    keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
+    custodian = SimpleNamespace(reader=AsyncMock(side_effect=on_chain), staff_groups=fail)
+    lookup = GroupLookup(custodian, 1, 2.0)
+    await lookup.of("nina", keys, first, None, 0)
+    custodian.staff_groups = AsyncMock(return_value=StaffGroups((b"icu",)))
+    found = replace(first, is_waiting=True) if is_waiting else first
+    assert await lookup.of("nina", keys, found, first, 1) == ReaderGroups((b"icu",), 1)
+
+
+async def test_a_late_reply_does_not_erase_a_suspension():
+    keys, found = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
+
+    async def overtaken(_):
+        custodian.reader = AsyncMock(side_effect=[IS_SUSPENDED, IN_WARD])
+        await lookup.of("nina", keys, found, None, 1)
+        return IN_WARD
+
+    custodian = SimpleNamespace(reader=overtaken, staff_groups=fail)
+    lookup = GroupLookup(custodian, 1, 2.0)
+    assert [(await lookup.of("nina", keys, found, None, now_ms)).is_suspended for now_ms in (0, 2)] == [True, False]
