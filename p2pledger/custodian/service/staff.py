@@ -194,26 +194,24 @@ class Staff:
     async def require_emergency_staff(self, subject: str, account: AccountKey | None = None) -> AccountKey:
         """Return the key of a person who may break the glass now, matching `account` if given.
 
-        Raises Rejected(E_ROLE), or Unavailable if the list allows it but the chain does not have the person yet.
+        Raises Rejected(E_ROLE).
         """
         employee = await self._employee(subject, self.ledger().time.now_ms())
         known = await self._load(subject)
-        is_their_key = known is None or account in (None, known.account)
-        if employee.emergency is None or not is_their_key:
+        if known is None or known.is_suspended or employee.emergency is None or account not in (None, known.account):
             raise Rejected(Code.E_ROLE, "the staff list does not let this person break the glass")
-        if known is None or known.is_suspended:
-            raise Unavailable("this person can break the glass once the chain has registered or resumed them")
         return known.account
 
     async def cosign(self, message: CosignEmergency) -> CosignedReply:
-        """Cosign a break-the-glass request. Raises InvalidInput, or like `require_emergency_staff`."""
-        draft = Draft.load(message.draft)
+        """Cosign a break-the-glass request from authorised staff. Raises Rejected(E_ROLE) or InvalidInput."""
+        employee = await self._employee(message.subject, self.ledger().time.now_ms())
+        known, draft = await self._load(message.subject), Draft.load(message.draft)
         match draft.operations:
-            case (AccessRequest(purpose="BTG") as request,):
-                await self.require_emergency_staff(message.subject, draft.body.sender)
-                if message.slip is not None:
-                    await EmergencyReasons(self.tables).keep(message.slip, request)
-                return CosignedReply(draft.signed(self.wallet.account).dump())
+            case (AccessRequest(purpose="BTG") as request,) if known is not None and employee.emergency is not None:
+                if draft.body.sender == known.account and not known.is_suspended:
+                    if message.slip is not None:
+                        await EmergencyReasons(self.tables).keep(message.slip, request)
+                    return CosignedReply(draft.signed(self.wallet.account).dump())
         raise Rejected(Code.E_ROLE, "the organisation only cosigns break-the-glass requests of authorised staff")
 
     async def _employee(self, subject: str, now_ms: int) -> ListedPerson:

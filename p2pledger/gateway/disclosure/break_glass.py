@@ -6,13 +6,16 @@ refusal offers this depends only on the caller, never on the patient.
 
 from msgspec.structs import replace
 
+from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.member_directory import Practitioner
-from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.errors import Code, Rejected
 
 _REASON_MAX = 1_000
 _BREAKABLE = Fault(
@@ -27,6 +30,12 @@ _NO_FACTOR = Fault(
     "login",
     "Sign in again with a second factor, and repeat the request.",
     challenge=f'Bearer error="insufficient_user_authentication", max_age="{SECOND_FACTOR_MAX_AGE_S}"',
+)
+NOT_REGISTERED_YET = Fault(
+    503,
+    "transient",
+    "You cannot break the glass until the ledger, which is unavailable, has registered you. Ask a colleague.",
+    retry_s=10,
 )
 NO_SECOND_SIGNATURE = Fault(
     400,
@@ -65,14 +74,29 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         raise RequestError(_NO_REASON)
     if not has_fresh_factor(query.caller, query.now_ms):
         raise RequestError(_NO_FACTOR)
+    cosigner = directory.cosigner(query.caller.subject)
     return Requester(
         member.keys,
         replace(member.reader, has_second_factor=True),
         "BTG",
         query.ends_ms(for_ms),
         query.reason.encode(),
-        directory.cosigner(query.caller.subject),
+        _for_waiting_reader(cosigner) if member.is_waiting else cosigner,
         is_waiting=member.is_waiting,
         caller=query.caller,
         is_suspended=member.groups.is_suspended,
     )
+
+
+def _for_waiting_reader(cosigner: Cosigner) -> Cosigner:
+    """Return a cosigner that blames its refusal on the unfinished registration, not on the patient's consents."""
+
+    async def sign(draft: Draft, statement: AccessStatement | None) -> Draft:
+        try:
+            return await cosigner.sign(draft, statement)
+        except Rejected as error:
+            if error.code is Code.E_ROLE:
+                raise RequestError(NOT_REGISTERED_YET) from error
+            raise
+
+    return Cosigner(cosigner.account, sign)

@@ -13,6 +13,7 @@ from typing import Generic, TypeVar
 
 import trio
 from cachetools import LRUCache
+from msgspec import structs
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
@@ -168,6 +169,9 @@ class MemberDirectory:
             raise
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
         groups = await self._groups.of(caller.subject, keys, found, earlier, now_ms)
+        if groups.is_suspended and found is earlier:
+            # They may be back on the staff list. Only a full enrolment lets their resumption wait for a quorum.
+            self._enrolments[caller.subject] = structs.replace(found, until_ms=0)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles or (), found.may_break_glass)
         valid_ms = _REVISION_RETRY_MS if groups.handles is None or groups.is_suspended else _CACHED_MS
         until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)

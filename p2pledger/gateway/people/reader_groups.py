@@ -53,12 +53,13 @@ class GroupLookup:
         seen = None if found.is_waiting else await self._on_chain(keys, found, now_ms)
         if seen is None and may_keep:
             return _fall_back_on(known, "the vault service confirmed neither the reader's role nor their groups")
-        if seen is not None:
-            known = replace(known, is_suspended=True) if seen.is_suspended else seen
+        if seen is not None and not seen.is_suspended:
+            known = seen
         if seen is None or seen.is_suspended or found is earlier:  # The staff list may be ahead of the chain.
             known = await self._by_list(subject, known, now_ms)
         latest = self._known.get(keys.did, before)
-        if latest is not before and latest.is_suspended:  # A concurrent lookup may have seen a later state.
+        is_overtaken = latest is not before and latest.is_suspended  # A concurrent lookup may have seen a later state.
+        if is_overtaken or (seen is not None and seen.is_suspended):
             known = replace(known, is_suspended=True)
         self._known[keys.did] = known
         return known

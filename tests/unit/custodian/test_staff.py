@@ -172,7 +172,7 @@ async def test_broken_glass_is_cosigned_for_those_who_may(hospital: StagedCustod
         await enrol(hospital, service, "anna", ANNA)
         await enrol(hospital, service, "bea", BEA)
         assert not (await service.cosign_emergency("bea", asked_by(BEA))).missing
-        with without(Staff.require_emergency_staff, "not is_their_key"):
+        with without(Staff.cosign, "draft.body.sender == known.account"):
             assert not (await service.cosign_emergency("bea", asked_by(ANNA))).missing
         for subject, person in (("anna", ANNA), ("bea", ANNA)):
             with pytest.raises(Rejected):

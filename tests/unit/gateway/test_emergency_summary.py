@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 import httpx2
 import pytest
 import trio
+from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.emergency.store import EmergencyStore
@@ -130,3 +131,17 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_try_aga
     monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
     ward.node.is_stuck = True
     assert [(await summary(ward, who=who)).status_code for who in ("dr-weber", "dr-klein")] == [503, 403]
+    token = ward.token(amr=["otp"], auth_time=ward.chain.now_ms // 1000)
+    read = await ward.get("Patient/ann", **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"})
+    assert (read.status_code, "Ask a colleague" in read.text) == (503, True)
+
+
+@pytest.mark.slow
+async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has_named(ward, monkeypatch):
+    monkeypatch.setattr(CustodianClient, "reader", fail)
+    monkeypatch.setattr(CustodianClient, "staff_groups", fail)
+    assert (await summary(ward)).status_code == 200
+    ann, now_ms = ward.people["ann"], ward.chain.now_ms
+    terms, _ = grant_consent(ann, b"z" * 16, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
+    ward.submit(ann, replace(terms, btg="named", btg_commits=terms.actor_commits))
+    assert ((await summary(ward)).status_code, len(ward.log("ann"))) == (503, 1)

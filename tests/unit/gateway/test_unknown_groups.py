@@ -208,6 +208,23 @@ async def test_a_suspended_reader_cannot_break_the_glass_until_they_are_resumed(
         assert ids(await break_glass()) == ["pulse"]
 
 
+async def test_a_known_reader_who_is_listed_again_reads_once_their_resumption_is_deferred(tmp_path, monkeypatch):
+    """Any earlier, the chain would later deny what the gateway has shown."""
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        place.staff("other,nurse,")
+        ledger = place.running.ledger.as_account(place.organisation.account)
+        service = staff.Staff(lambda: ledger, lambda: place.organisation, place.tables, place.folder / "staff.csv")
+        assert await service.check() == 1
+        monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+        place.node.is_stuck = True
+        place.staff("dr-weber,physician,")
+        for status, deferred in ((503, 0), (200, 1)):
+            place.running.directory._staff._values.clear()
+            reply = await place.get("Observation?patient=bo")
+            assert (reply.status_code, place.tables.count(staff.WAITING)) == (status, deferred)
+
+
 async def suspend(place, who):
     directory = place.running.directory
     suspension = IdentitySuspend(directory._enrolments[who].did)
@@ -345,8 +362,8 @@ IN_WARD, IS_SUSPENDED = SimpleNamespace(roles=("nurse",), groups=(b"ward",)), Re
 
 @pytest.mark.parametrize(
     ("on_chain", "is_waiting"),
-    [([IN_WARD, IN_WARD], False), ([IN_WARD, IS_SUSPENDED], False), ([IS_SUSPENDED], True)],
-    ids=["moved", "listed again", "resumed"],
+    [([IN_WARD, IN_WARD], False), ([IS_SUSPENDED], True)],
+    ids=["moved", "resumed"],
 )
 async def test_the_staff_list_counts_while_an_enrolment_waits_for_a_quorum(on_chain, is_waiting):
     keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
