@@ -81,7 +81,7 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         "BTG",
         query.ends_ms(for_ms),
         query.reason.encode(),
-        _for_waiting_reader(cosigner) if member.is_waiting else cosigner,
+        _for_waiting_reader(cosigner) if member.is_waiting or member.groups.is_suspended else cosigner,
         is_waiting=member.is_waiting,
         caller=query.caller,
         is_suspended=member.groups.is_suspended,

@@ -106,7 +106,7 @@ class EmergencySummaries:
         except Rejected as error:
             if error.code is Code.E_OFFLINE_UNANCHORED:
                 return None
-            if error.code is Code.E_ROLE and requester.is_waiting:
+            if error.code is Code.E_ROLE and (requester.is_waiting or requester.is_suspended):
                 raise RequestError(NOT_REGISTERED_YET) from error
             raise (RequestError(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
 

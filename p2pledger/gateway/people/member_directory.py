@@ -169,7 +169,8 @@ class MemberDirectory:
             raise
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
         groups = await self._groups.of(caller.subject, keys, found, earlier, now_ms)
-        if groups.is_suspended and found is earlier:
+        has_service_answered = groups.seen_ms == now_ms
+        if groups.is_suspended and found is earlier and has_service_answered:
             # They may be back on the staff list. Only a full enrolment lets their resumption wait for a quorum.
             self._enrolments[caller.subject] = structs.replace(found, until_ms=0)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles or (), found.may_break_glass)

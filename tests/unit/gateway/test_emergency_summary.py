@@ -16,7 +16,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.records.emergency import seal_summary
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place
-from tests.unit.gateway.test_unknown_groups import fail, suspend
+from tests.unit.gateway.test_unknown_groups import fail, suspend, unlist
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
@@ -127,7 +127,13 @@ async def test_a_suspended_reader_opens_no_summary(ward):
 
 
 @pytest.mark.slow
-async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_try_again(ward, monkeypatch):
+@pytest.mark.parametrize("is_back", [False, True], ids=["new", "listed again"])
+async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_colleague(ward, monkeypatch, is_back):
+    if is_back:
+        assert (await summary(ward)).status_code == 200
+        rows = (ward.folder / "staff.csv").read_text()
+        await unlist(ward)
+        (ward.folder / "staff.csv").write_text(rows)
     monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
     ward.node.is_stuck = True
     assert [(await summary(ward, who=who)).status_code for who in ("dr-weber", "dr-klein")] == [503, 403]

@@ -212,10 +212,7 @@ async def test_a_known_reader_who_is_listed_again_reads_once_their_resumption_is
     """Any earlier, the chain would later deny what the gateway has shown."""
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         await exclude_from_one_chart(place)
-        place.staff("other,nurse,")
-        ledger = place.running.ledger.as_account(place.organisation.account)
-        service = staff.Staff(lambda: ledger, lambda: place.organisation, place.tables, place.folder / "staff.csv")
-        assert await service.check() == 1
+        await unlist(place)
         monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
         place.node.is_stuck = True
         place.staff("dr-weber,physician,")
@@ -223,6 +220,29 @@ async def test_a_known_reader_who_is_listed_again_reads_once_their_resumption_is
             place.running.directory._staff._values.clear()
             reply = await place.get("Observation?patient=bo")
             assert (reply.status_code, place.tables.count(staff.WAITING)) == (status, deferred)
+
+
+async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing(tmp_path, monkeypatch):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        await suspend(place, "dr-weber")
+        assert await statuses(place) == [403, 403, 403]
+        resumption = IdentityResume(place.running.directory._enrolments["dr-weber"].did)
+        await place.running.ledger.as_account(place.organisation.account).submit(resumption)
+        for request in ("enrol", "enrolled", "reader", "staff_groups"):
+            monkeypatch.setattr(CustodianClient, request, fail)
+        for _ in range(2):
+            place.running.directory._staff._values.clear()
+            assert await statuses(place) == [403, 200, 403]
+
+
+async def unlist(place):
+    """Take the one registered reader off the staff list, and have the service suspend them."""
+    place.staff("other,nurse,")
+    ledger = place.running.ledger.as_account(place.organisation.account)
+    service = staff.Staff(lambda: ledger, lambda: place.organisation, place.tables, place.folder / "staff.csv")
+    assert await service.check() == 1
+    place.running.directory._staff._values.clear()
 
 
 async def suspend(place, who):
