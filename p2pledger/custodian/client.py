@@ -109,8 +109,10 @@ from p2pledger.vault.enrolment_wire import (
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
+    GetStaffChange,
     GetStaffGroups,
     GetStaffRevision,
+    StaffChange,
     StaffGroups,
     StaffReply,
     StaffReport,
@@ -337,11 +339,7 @@ class CustodianClient:
         reader: SigningKey | None = None,
     ) -> R | None:
         """Send a request that older releases do not know. Return None if the service runs one of those."""
-        is_newer_than_third = isinstance(
-            question, ListChanged | StaffRequest | DescribeConsents | EnrolInEmergency | EnrolWithDetails
-        )
-        generation = 2 if isinstance(question, FindSharedIds) else int(is_newer_than_third)
-        key = self.address, generation
+        key = self.address, _generation(question)
         if trio.current_time() < self._old_until_s.get(key, float("-inf")):
             return None
         try:
@@ -459,6 +457,11 @@ class CustodianClient:
         """Return a person's groups as the staff list will make them, or None if the service is too old to say."""
         return await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
 
+    async def is_staff_change_pending(self, subject: str) -> bool:
+        """Return whether a person's entry in the staff list has yet to reach the chain, or False if unsupported."""
+        reply = await self._ask_if_supported(GetStaffChange(subject), StaffChange)
+        return reply is not None and reply.is_pending
+
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """Have the organisation cosign a break-the-glass request. `slip` is the access statement with the reason."""
         reply = await self.links.ask(self.address, CosignEmergency(subject, draft.dump(), slip), CosignedReply)
@@ -558,3 +561,12 @@ def _entry(record: AllowedRecord) -> IndexEntry:
         record.encounter,
         record.month,
     )
+
+
+def _generation(request: object) -> int:
+    """Return a number for the requests that were added together. A service knows either all of them or none."""
+    if isinstance(request, GetStaffChange):
+        return 3
+    if isinstance(request, FindSharedIds):
+        return 2
+    return int(isinstance(request, ListChanged | StaffRequest | DescribeConsents | EnrolInEmergency | EnrolWithDetails))

@@ -39,6 +39,13 @@ NO_SERVICE = Fault(
     503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
 )
 """The vault service reports all of these with one code, so only the logs say which it is."""
+GROUPS_UNKNOWN = Fault(
+    503,
+    "transient",
+    "The gateway cannot look up your groups, and patients can limit emergency access to some groups. Try again "
+    "shortly, or ask a colleague.",
+    retry_s=10,
+)
 NO_STORE = Fault(
     503,
     "transient",

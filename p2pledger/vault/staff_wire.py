@@ -20,6 +20,15 @@ class GetStaffGroups(Record, frozen=True, tag=232):
     subject: str
 
 
+class GetStaffChange(Record, frozen=True, tag=233):
+    """Ask whether a person's entry in the staff list has yet to reach the chain. Reply: StaffChange.
+
+    Services of 0.4.0 refuse it too.
+    """
+
+    subject: str
+
+
 class StaffValue(Record, frozen=True):
     """One value in a column of the staff list, or a whole column if `value` is None."""
 
@@ -53,5 +62,12 @@ class StaffGroups(Record, frozen=True, tag=232):
     """Whether somebody has suspended the person on the chain, although they are on the staff list."""
 
 
-StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups
-StaffReply: TypeAlias = StaffReport | StaffRevision | StaffGroups
+class StaffChange(Record, frozen=True, tag=233):
+    """Whether the staff list is ahead of the chain."""
+
+    is_pending: bool
+    """Whether the person has yet to be registered, resumed, or given their listed role and emergency group."""
+
+
+StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups | GetStaffChange
+StaffReply: TypeAlias = StaffReport | StaffRevision | StaffGroups | StaffChange

@@ -33,8 +33,10 @@ from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
+    GetStaffChange,
     GetStaffGroups,
     GetStaffRevision,
+    StaffChange,
     StaffGroups,
     StaffReply,
     StaffReport,
@@ -77,6 +79,10 @@ class Enrolled(Record, frozen=True):
     def matches_list(self, employee: ListedPerson) -> bool:
         """Return whether the role and emergency group on the chain match the staff list."""
         return (self.role, self.emergency) == (employee.role, employee.emergency)
+
+    def is_behind(self, employee: ListedPerson) -> bool:
+        """Return whether the chain must change before this listed person can work as the list says."""
+        return self.is_suspended or not self.matches_list(employee)
 
     def is_settled(self, employee: ListedPerson | None, now_ms: int) -> bool:
         """Return whether no update is needed: the person is suspended, or is employed and matches the list."""
@@ -187,7 +193,7 @@ class Staff:
 
     def _changes_anything(self, request: Enrol, known: Enrolled | None, employee: ListedPerson) -> bool:
         """Return whether a sign-in would change the chain in a way that the database must record."""
-        if known is None or known.is_suspended or not known.matches_list(employee):
+        if known is None or known.is_behind(employee):
             return True
         return request.draft is not None and _registration(Draft.load(request.draft), self.wallet).did != known.did
 
@@ -239,6 +245,10 @@ class Staff:
                 return await self.revision()
             case GetStaffGroups():
                 return await self._groups(request.subject)
+            case GetStaffChange():
+                employee = await self._employee(request.subject, self.ledger().time.now_ms())
+                known = await self._load(request.subject)
+                return StaffChange(known is None or known.is_behind(employee))
             case _:
                 assert_never(request)
 

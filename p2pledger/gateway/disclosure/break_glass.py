@@ -85,6 +85,7 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         is_waiting=member.is_waiting,
         caller=query.caller,
         is_suspended=member.groups.is_suspended,
+        has_unknown_groups=member.groups.handles is None,
     )
 
 

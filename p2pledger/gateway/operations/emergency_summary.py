@@ -17,7 +17,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NOT_FOUND
-from p2pledger.gateway.people.member_directory import MemberDirectory, Practitioner
+from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.emergency import sign_opening
@@ -60,7 +60,7 @@ class EmergencySummaries:
             if failure.fault is not NOT_FOUND:
                 raise
             return None
-        requests = await self._plan(member, requester, pid)
+        requests = await self._plan(requester, pid)
         try:
             grant, content = await self._open_with_decision(requester, pid, requests)
         except (Unavailable, PeerFault, RequestError) as failure:
@@ -71,17 +71,13 @@ class EmergencySummaries:
             content = await self._open_offline(query, requester, pid, prepared)
         return await gate.release_document(query, LogEntry("operation"), grant, content)
 
-    async def _plan(self, member: Practitioner, requester: Requester, pid: bytes) -> list[Request]:
+    async def _plan(self, requester: Requester, pid: bytes) -> list[Request]:
         """Return the access requests, which say what the chain should decide. Raises RequestError."""
         try:
             chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
         except (Unavailable, PeerFault) as error:
             raise RequestError(_CONSENTS_UNKNOWN, str(error)) from error
-        requests = chart.plan(requester, ordinary)
-        names_readers = any(one.terms.btg == "named" for held in chart.held.identities for one in held.consents)
-        if names_readers and member.groups.handles is None and not any(one.should_allow for one in requests):
-            raise RequestError(_CONSENTS_UNKNOWN, "the vault service did not say which groups this reader is in")
-        return requests
+        return chart.plan(requester, ordinary)
 
     async def _open_with_decision(
         self, requester: Requester, pid: bytes, requests: Sequence[Request]

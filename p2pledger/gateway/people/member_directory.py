@@ -101,6 +101,17 @@ def _kind(caller: Bearer) -> StaffKind:
     return "service" if caller.is_service else "practitioner"
 
 
+async def _ask_briefly(ask: Callable[[str], Awaitable[V]], subject: str) -> V | None:
+    """Ask the custodian service about a person, and return None if it cannot say. Raises Rejected(E_ROLE)."""
+    with trio.move_on_after(REPLY_TIMEOUT_S):
+        try:
+            return await ask(subject)
+        except P2PLedgerError as error:
+            if isinstance(error, Rejected) and error.code is Code.E_ROLE:
+                raise
+    return None
+
+
 class MemberDirectory:
     """The `PeopleDirectory` of a member's gateway, which caches the custodian service's replies briefly."""
 
@@ -169,10 +180,6 @@ class MemberDirectory:
             raise
         earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
         groups = await self._groups.of(caller.subject, keys, found, earlier, now_ms)
-        has_service_answered = groups.seen_ms == now_ms
-        if groups.is_suspended and found is earlier and has_service_answered:
-            # They may be back on the staff list. Only a full enrolment lets their resumption wait for a quorum.
-            self._enrolments[caller.subject] = structs.replace(found, until_ms=0)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles or (), found.may_break_glass)
         valid_ms = _REVISION_RETRY_MS if groups.handles is None or groups.is_suspended else _CACHED_MS
         until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)
@@ -182,17 +189,16 @@ class MemberDirectory:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
 
         Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
+        That includes a change in the list that waits for a quorum, because only a full enrolment can be deferred.
         """
         earlier = self._enrolments.get(subject)
         if earlier is None or earlier.until_ms <= now_ms or earlier.role in _PRIVILEGED_ROLES:
             return None
-        with trio.move_on_after(REPLY_TIMEOUT_S):
-            try:
-                found = await self.custodian.enrolled(subject)
-                return found if found.did == keys.did else None
-            except P2PLedgerError as error:
-                if isinstance(error, Rejected) and error.code is Code.E_ROLE:
-                    raise
+        if (found := await _ask_briefly(self.custodian.enrolled, subject)) is not None:
+            return found if found.did == keys.did else None
+        if not self._groups.is_service_down and await _ask_briefly(self.custodian.is_staff_change_pending, subject):
+            self._enrolments[subject] = structs.replace(earlier, until_ms=0)  # Never fall back on the old role again.
+            return None
         return earlier
 
     async def enrol(

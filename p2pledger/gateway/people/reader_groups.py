@@ -55,7 +55,7 @@ class GroupLookup:
             return _fall_back_on(known, "the vault service confirmed neither the reader's role nor their groups")
         if seen is not None and not seen.is_suspended:
             known = seen
-        if seen is None or seen.is_suspended or found is earlier:  # The staff list may be ahead of the chain.
+        else:
             known = await self._by_list(subject, known, now_ms)
         latest = self._known.get(keys.did, before)
         is_overtaken = latest is not before and latest.is_suspended  # A concurrent lookup may have seen a later state.

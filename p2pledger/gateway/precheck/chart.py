@@ -13,6 +13,7 @@ from msgspec import structs
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
+from p2pledger.gateway.errors import GROUPS_UNKNOWN
 from p2pledger.gateway.precheck.policies import ChartPolicies
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Consent, ConsentGrant, PolicyException
@@ -23,6 +24,7 @@ from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.health_wire.dry_run_api import PolicyCheck
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import ChainId
@@ -190,10 +192,19 @@ class Chart:
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.
 
-        If there are none, return one request, so that its denial is logged.
+        If there are none, return one request, so that its denial is logged. Raises GROUPS_UNKNOWN.
         """
+        if self.needs_groups(requester, index):
+            raise RequestError(GROUPS_UNKNOWN)
         allowed = [self._sign(requester, index, one) for one in self.trials(requester, index)]
         return allowed or [self._denial(requester, index)]
+
+    def needs_groups(self, requester: Requester, index: ChartIndex) -> bool:
+        """Return whether a reader's groups are unknown, and only membership of one could allow these records."""
+        if not requester.has_unknown_groups or self.trials(requester, index):
+            return False
+        groups = tuple(card.actor.handle for card in self.cards if card.actor and card.actor.kind == "group")
+        return bool(self.trials(replace(requester, reader=structs.replace(requester.reader, groups=groups)), index))
 
     def predict(self, requester: Requester, index: ChartIndex) -> frozenset[int]:
         """Return the positions of the records that the chain should allow."""

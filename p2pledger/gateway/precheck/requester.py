@@ -49,3 +49,5 @@ class Requester:
     """That colleague's signing key, unless the reader is another member's."""
     is_suspended: bool = False
     """Whether the chain was last seen to have suspended the reader, so that only it can allow a request."""
+    has_unknown_groups: bool = False
+    """Whether `reader` lacks the groups because they could not be looked up. Only possible when the glass is broken."""

@@ -17,6 +17,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.errors import SUSPENDED
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
@@ -113,6 +114,8 @@ class OverlayLists:
     async def _results(
         self, query: RecordQuery, requester: Requester, items: Sequence[ExtractedResource], parameters: Parameters
     ) -> _Results:
+        if requester.is_suspended:  # The chain would deny every match, and the list would look empty.
+            raise RequestError(SUSPENDED)
         placed, base = await place(self.upstream, items), self.upstream.base
         if len({one.patient for one in placed.in_charts}) > self.patients_max:
             raise RequestError(TOO_MANY_PATIENTS)

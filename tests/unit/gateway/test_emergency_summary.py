@@ -16,7 +16,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.records.emergency import seal_summary
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place
-from tests.unit.gateway.test_unknown_groups import fail, suspend, unlist
+from tests.unit.gateway.test_unknown_groups import emergency_group, fail, restart, suspend, unlist
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
@@ -144,10 +144,35 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_c
 
 @pytest.mark.slow
 async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has_named(ward, monkeypatch):
-    monkeypatch.setattr(CustodianClient, "reader", fail)
-    monkeypatch.setattr(CustodianClient, "staff_groups", fail)
-    assert (await summary(ward)).status_code == 200
-    ann, now_ms = ward.people["ann"], ward.chain.now_ms
-    terms, _ = grant_consent(ann, b"z" * 16, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
-    ward.submit(ann, replace(terms, btg="named", btg_commits=terms.actor_commits))
-    assert ((await summary(ward)).status_code, len(ward.log("ann"))) == (503, 1)
+    """Only Ann has left a summary. A missing record gets the same answer as a hidden one."""
+    paths = ("Patient/ann/$summary", "Patient/ben/$summary", "Observation?patient=ben", "Patient/ben", "Patient/nobody")
+    now_ms, token = ward.chain.now_ms, ward.token(amr=["otp"], auth_time=ward.chain.now_ms // 1000)
+    headers = token | {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
+
+    async def statuses():
+        ward.running.directory._staff._values.clear()
+        return [(await ward.get(path, **headers)).status_code for path in paths]
+
+    async def grant(group, btg):
+        for patient in (ward.people["ann"], ward.people["ben"]):
+            terms, card = grant_consent(patient, group, (), ["TREAT"], now_ms, now_ms + HOUR_MS, kind="group")
+            ward.submit(patient, replace(terms, btg=btg, btg_commits=terms.actor_commits * (btg == "named")))
+            await ward.running.directory.custodian.keep_card(card)
+
+    def lose_groups(patch):
+        restart(ward)
+        patch.setattr(CustodianClient, "reader", fail)
+        patch.setattr(CustodianClient, "staff_groups", fail)
+
+    with monkeypatch.context() as patch:
+        lose_groups(patch)
+        assert await statuses() == [200, 200, 200, 200, 503], "while nobody is named"
+        await grant(emergency_group(ward, "er"), "named")
+        assert await statuses() == [503] * 5
+    assert await statuses() == [200, 200, 200, 200, 404]
+    assert len(ward.running.journal) == 0
+    assert {line.decision for name in ("ann", "ben") for line in ward.log(name)} == {Code.OK}
+    await grant(b"z" * 16, "never")
+    lose_groups(monkeypatch)
+    assert await statuses() == [403, 403, 403, 503, 503], "no group could help"
+    assert [ward.log(name)[-1].decision for name in ("ann", "ben")] == [Code.E_BTG_FORBIDDEN] * 2

@@ -12,19 +12,21 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.people.reader_groups import KEPT_MS, GroupLookup, ReaderGroups
-from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.consent.contracts import PolicyException, role_handle
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
 from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import EnrolledReply
-from p2pledger.vault.staff_wire import StaffGroups
+from p2pledger.vault.staff_wire import GetStaffChange, StaffGroups
 from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.consents import consent, permit
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
 from tests.unit.gateway.test_hidden_records import transaction
-from tests.unit.gateway.test_restrictions import restrict
+from tests.unit.gateway.test_restrictions import Restrict, restrict
 
 pytestmark = pytest.mark.slow
 NEW = observation("new", subject={"reference": "Patient/ann"})
@@ -216,17 +218,82 @@ async def test_a_known_reader_who_is_listed_again_reads_once_their_resumption_is
         monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
         place.node.is_stuck = True
         place.staff("dr-weber,physician,")
-        for status, deferred in ((503, 0), (200, 1)):
-            place.running.directory._staff._values.clear()
-            reply = await place.get("Observation?patient=bo")
-            assert (reply.status_code, place.tables.count(staff.WAITING)) == (status, deferred)
+        reply = await place.get("Observation?patient=bo")
+        assert (reply.status_code, place.tables.count(staff.WAITING)) == (200, 1)
+
+
+def emergency_group(place, name):
+    return place.organisation.custodian.derived(encode(("group", name)))
+
+
+def list_reader(place, row):
+    """Change the reader's row, and let the gateway's cache of the list's revision expire."""
+    (place.folder / "staff.csv").write_text(f"subject,role,until,emergency\ngateway,clerk,,\n{row}\n")
+    place.chain.now_ms += 3_000
+    place.chain.tick()
+
+
+@pytest.mark.parametrize(
+    ("row", "expected"), [("dr-weber,physician,,icu", [200, 403, 200]), ("dr-weber,nurse,,er", [403, 200, 403])]
+)
+async def test_a_change_in_the_list_counts_at_once_without_a_quorum(tmp_path, monkeypatch, row, expected):
+    """The patients exclude the old group, the new group and the new role. The chain later agrees with the gateway."""
+    async with place_in(tmp_path, rules=4, leases=NO_LEASES) as place:
+        list_reader(place, "dr-weber,physician,,er")
+        excluded = [NamedReader("group", emergency_group(place, name)) for name in ("er", "icu")]
+        for name, reader in zip(
+            ("ann", "bo", "cy"), (*excluded, NamedReader("role", role_handle("nurse"))), strict=True
+        ):
+            patient, until_ms = place.patient(name, observation(f"pulse-{name}")), place.chain.now_ms + HOUR_MS
+            place.consent(name)
+            place.submit(patient, Restrict(patient.did, patient.did, "patient", 0, until_ms, readers=(reader,)))
+        assert await statuses(place) == [403, 200, 200]
+        with monkeypatch.context() as patch:
+            patch.setattr(staff, "REGISTER_WAIT_S", 0.3)
+            place.node.is_stuck = True
+            list_reader(place, row)
+            assert await statuses(place) == expected
+        place.node.is_stuck = False
+        running, service = place.running, staff_service(place)
+        await send_once(running.directory.custodian, running.ledger, running.journal)
+        assert len(running.journal) == 3, "held back until the chain has the change"
+        await service.load_deferred()
+        await service.submit_deferred()
+        await send_once(running.directory.custodian, running.ledger, running.journal)
+        logged = [[line.decision for line in place.log(name)][1:] for name in ("ann", "bo", "cy")]
+        assert logged == [[Code.OK if status == 200 else Code.E_OBJECTION] for status in expected]
+
+
+async def test_a_role_that_is_known_to_have_changed_does_not_return_with_an_outage(tmp_path, monkeypatch):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        list_reader(place, "dr-weber,nurse,,")
+        for failing in (("enrol", "enrolled"), ("is_staff_change_pending",)):
+            for request in failing:
+                monkeypatch.setattr(CustodianClient, request, fail)
+            assert await statuses(place) == [503, 503, 503]
+
+
+async def test_a_service_that_cannot_report_changes_is_still_asked_for_groups():
+    """That is a service of release 0.4.0."""
+
+    async def ask(_, question, *__):
+        if isinstance(question, GetStaffChange):
+            raise Rejected(Code.E_FORMAT, "unknown request")
+        return StaffGroups((b"ward",))
+
+    client = CustodianClient(SimpleNamespace(ask=ask), "address", b"organisation")
+    assert await client.is_staff_change_pending("nina") is False
+    assert await client.staff_groups("nina") == StaffGroups((b"ward",))
 
 
 async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing(tmp_path, monkeypatch):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         await exclude_from_one_chart(place)
         await suspend(place, "dr-weber")
-        assert await statuses(place) == [403, 403, 403]
+        with monkeypatch.context() as patch:
+            patch.setattr(CustodianClient, "enrolled", fail)
+            assert await statuses(place) == [403, 403, 403]
         resumption = IdentityResume(place.running.directory._enrolments["dr-weber"].did)
         await place.running.ledger.as_account(place.organisation.account).submit(resumption)
         for request in ("enrol", "enrolled", "reader", "staff_groups"):
@@ -236,12 +303,15 @@ async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing
             assert await statuses(place) == [403, 200, 403]
 
 
+def staff_service(place):
+    ledger = place.running.ledger.as_account(place.organisation.account)
+    return staff.Staff(lambda: ledger, lambda: place.organisation, place.tables, place.folder / "staff.csv")
+
+
 async def unlist(place):
     """Take the one registered reader off the staff list, and have the service suspend them."""
     place.staff("other,nurse,")
-    ledger = place.running.ledger.as_account(place.organisation.account)
-    service = staff.Staff(lambda: ledger, lambda: place.organisation, place.tables, place.folder / "staff.csv")
-    assert await service.check() == 1
+    assert await staff_service(place).check() == 1
     place.running.directory._staff._values.clear()
 
 
@@ -282,11 +352,12 @@ async def test_a_suspension_ends_an_auditors_subscription(tmp_path):
     [
         ("dr-weber", "POST", "Observation", NEW, 201),
         ("dr-weber", "POST", "", transaction(NEW), 200),
+        ("dr-weber", "GET", "Patient", None, 200),
         ("audit", "GET", "AuditEvent?patient=ann", None, 200),
         ("clerk", "POST", "Consent", consent(permit()), 201),
     ],
 )
-async def test_a_suspension_stops_what_the_chain_does_not_decide(tmp_path, who, method, path, body, status):
+async def test_a_suspension_stops_writes_lists_and_privileged_roles(tmp_path, who, method, path, body, status):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         place.patient("ann")
         place.consent("ann")
@@ -380,19 +451,13 @@ async def test_a_failed_lookup_is_logged_while_the_enrolment_is_unconfirmed(is_s
 IN_WARD, IS_SUSPENDED = SimpleNamespace(roles=("nurse",), groups=(b"ward",)), Rejected(Code.E_SUSPENDED, "suspended")
 
 
-@pytest.mark.parametrize(
-    ("on_chain", "is_waiting"),
-    [([IN_WARD, IN_WARD], False), ([IS_SUSPENDED], True)],
-    ids=["moved", "resumed"],
-)
-async def test_the_staff_list_counts_while_an_enrolment_waits_for_a_quorum(on_chain, is_waiting):
+async def test_the_staff_list_ends_a_suspension_once_the_resumption_is_deferred():
     keys, first = SimpleNamespace(did=b"did", account=b"key"), EnrolledReply(bytes(16), "nurse", 1)
-    custodian = SimpleNamespace(reader=AsyncMock(side_effect=on_chain), staff_groups=fail)
+    custodian = SimpleNamespace(reader=AsyncMock(side_effect=IS_SUSPENDED), staff_groups=fail)
     lookup = GroupLookup(custodian, 1, 2.0)
     await lookup.of("nina", keys, first, None, 0)
     custodian.staff_groups = AsyncMock(return_value=StaffGroups((b"icu",)))
-    found = replace(first, is_waiting=True) if is_waiting else first
-    assert await lookup.of("nina", keys, found, first, 1) == ReaderGroups((b"icu",), 1)
+    assert await lookup.of("nina", keys, replace(first, is_waiting=True), first, 1) == ReaderGroups((b"icu",), 1)
 
 
 async def test_a_late_reply_does_not_erase_a_suspension():
