@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import sys
 import tomllib
 from collections.abc import Iterator
 from functools import cache
@@ -195,6 +196,8 @@ def test_the_advice_on_a_missing_library_installs_it():
     named = set(re.findall(r"how_to_install\(['\"](\w+)", source))
     assert len(named) >= 7
     for extra in named:
-        (file,) = re.findall(r"requirements/\w+\.txt", how_to_install(extra))
+        commands = [shlex.split(one) for one in re.findall(r"`(.+?)`", how_to_install(extra))]
+        assert [one[:4] for one in commands] == [[sys.executable, "-m", "pip", "install"]] * 2
+        file = commands[0][-1]
         pinned = set(re.findall(r"^([\w-]+)==", (ROOT / file).read_text(), re.MULTILINE))
         assert {re.match(r"[\w-]+", library)[0] for library in extras[extra]} - pinned <= {"p2pledger"}, extra
