@@ -1208,5 +1208,11 @@ NAMES: dict[str, str] = {
     "portal.notices.relay.ANSWER_S": "portal.notices.relay.REPLY_TIMEOUT_S",
     "portal.notices.sender.RETRY_MOST_S": "portal.notices.sender.RETRY_MAX_S",
     "store.file_locks.ServiceLocks": "store.file_locks.FileLocks",
+    "custodian.service.enrolment.DEATHS": "custodian.service.patient_deaths.DEATHS",
+    "engine.lines.keeper.REPLY_MS": "engine.lines.fetch.REPLY_MS",
+    "engine.lines.keeper.REST_MS": "engine.lines.fetch.REST_MS",
+    "fhir.inheritance.REFERRERS": "gateway.labels.referrers.REFERRERS",
+    "gateway.disclosure.decisions.SIGNED_FOR_S": "gateway.disclosure.journal.signed_access.SIGNED_FOR_S",
+    "sim.history.TEXT_MAX": "sim.notation.TEXT_MAX",
 }
 """Names that were renamed, or that left a module which still exists. A row also covers the old paths of its module."""

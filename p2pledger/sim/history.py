@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from p2pledger.chain.receipt import Executed
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, TransactionId
 from p2pledger.sim.notation import Notation, code_name, shortened
@@ -137,3 +138,6 @@ class History:
         self._by_receipt[key] = request
         self._unchecked.append(request)
         return request
+
+
+__getattr__ = names_of(__name__)

@@ -23,6 +23,7 @@ from p2pledger.custodian.service.enrolment_sender import EnrolmentSender
 from p2pledger.custodian.service.patient_details import PatientRecord
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.custodian.service.patient_merges import MergeRows
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, StoreError, Unavailable
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry
@@ -250,3 +251,6 @@ def _require_usable(identifiers: Sequence[Identifier]) -> None:
         raise InvalidInput(f"a patient needs 1 to {IDENTIFIERS_MAX} identifiers, and this one has {len(identifiers)}")
     if not all(0 < len(value) <= IDENTIFIER_MAX and len(system) <= IDENTIFIER_MAX for system, value in identifiers):
         raise InvalidInput(f"a patient identifier is empty, or longer than {IDENTIFIER_MAX} characters")
+
+
+__getattr__ = names_of(__name__)

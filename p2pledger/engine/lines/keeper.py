@@ -34,6 +34,7 @@ from p2pledger.engine.messages import (
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.logs import LogFormat
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import NodeId
 
@@ -221,3 +222,6 @@ class LineKeeper:
         if self._table.is_full:
             raise Unavailable("this node is still writing earlier lines; try again soon")
         return logs
+
+
+__getattr__ = names_of(__name__)

@@ -34,6 +34,7 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health_wire.api import AccountReply, GetAccount
 from p2pledger.http.errors import RequestError
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import ChainId, Nonce
 from p2pledger.wallet.consents import decision_of
@@ -278,3 +279,6 @@ def _outcome(requests: Sequence[Request], allowed: Sequence[bool], *, is_journal
     shown = [request for request, is_allowed in zip(requests, allowed, strict=True) if is_allowed]
     places = frozenset[int]().union(*(one.places for one in shown))
     return AccessOutcome(places, is_journalled, tuple(one.operation.access_id for one in shown))
+
+
+__getattr__ = names_of(__name__)
