@@ -109,10 +109,10 @@ from p2pledger.vault.enrolment_wire import (
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
-    GetStaffChange,
+    GetStaffEntry,
     GetStaffGroups,
     GetStaffRevision,
-    StaffChange,
+    StaffEntry,
     StaffGroups,
     StaffReply,
     StaffReport,
@@ -457,10 +457,9 @@ class CustodianClient:
         """Return a person's groups as the staff list will make them, or None if the service is too old to say."""
         return await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
 
-    async def is_staff_change_pending(self, subject: str) -> bool:
-        """Return whether a person's entry in the staff list has yet to reach the chain, or False if unsupported."""
-        reply = await self._ask_if_supported(GetStaffChange(subject), StaffChange)
-        return reply is not None and reply.is_pending
+    async def staff_entry(self, subject: str) -> StaffEntry | None:
+        """Return what the staff list says about a person, or None if the service is too old to say."""
+        return await self._ask_if_supported(GetStaffEntry(subject), StaffEntry)
 
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """Have the organisation cosign a break-the-glass request. `slip` is the access statement with the reason."""
@@ -565,7 +564,7 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
-    if isinstance(request, GetStaffChange):
+    if isinstance(request, GetStaffEntry):
         return 3
     if isinstance(request, FindSharedIds):
         return 2

@@ -2,6 +2,7 @@
 
 from typing import TypeAlias
 
+from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import Bytes16, Bytes32
 
@@ -20,10 +21,10 @@ class GetStaffGroups(Record, frozen=True, tag=232):
     subject: str
 
 
-class GetStaffChange(Record, frozen=True, tag=233):
-    """Ask whether a person's entry in the staff list has yet to reach the chain. Reply: StaffChange.
+class GetStaffEntry(Record, frozen=True, tag=233):
+    """Ask what the staff list says about a person. Reply: StaffEntry.
 
-    Services of 0.4.0 refuse it too.
+    Unlike `Enrol`, it never waits for the chain. Services of 0.4.0 refuse it too.
     """
 
     subject: str
@@ -62,12 +63,14 @@ class StaffGroups(Record, frozen=True, tag=232):
     """Whether somebody has suspended the person on the chain, although they are on the staff list."""
 
 
-class StaffChange(Record, frozen=True, tag=233):
-    """Whether the staff list is ahead of the chain."""
+class StaffEntry(Record, frozen=True, tag=233):
+    """What the staff list says about a person."""
 
+    role: Role
+    emergency_group: Bytes16 | None
     is_pending: bool
-    """Whether the person has yet to be registered, resumed, or given their listed role and emergency group."""
+    """Whether the person has yet to be registered, resumed, or given this role and group on the chain."""
 
 
-StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups | GetStaffChange
-StaffReply: TypeAlias = StaffReport | StaffRevision | StaffGroups | StaffChange
+StaffRequest: TypeAlias = DescribeStaff | GetStaffRevision | GetStaffGroups | GetStaffEntry
+StaffReply: TypeAlias = StaffReport | StaffRevision | StaffGroups | StaffEntry

@@ -33,10 +33,10 @@ from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
-    GetStaffChange,
+    GetStaffEntry,
     GetStaffGroups,
     GetStaffRevision,
-    StaffChange,
+    StaffEntry,
     StaffGroups,
     StaffReply,
     StaffReport,
@@ -245,12 +245,16 @@ class Staff:
                 return await self.revision()
             case GetStaffGroups():
                 return await self._groups(request.subject)
-            case GetStaffChange():
-                employee = await self._employee(request.subject, self.ledger().time.now_ms())
-                known = await self._load(request.subject)
-                return StaffChange(known is None or known.is_behind(employee))
+            case GetStaffEntry():
+                return await self._entry(request.subject)
             case _:
                 assert_never(request)
+
+    async def _entry(self, subject: str) -> StaffEntry:
+        employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
+        groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)
+        emergency = next((Bytes16(one.handle) for one in groups if one.is_break_glass), None)
+        return StaffEntry(employee.role, emergency, known is None or known.is_behind(employee))
 
     async def _groups(self, subject: str) -> StaffGroups:
         """Return the groups that the list gives a person, and those of their other credentials.

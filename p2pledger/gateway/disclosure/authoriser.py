@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction, de
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import GROUPS_UNKNOWN, NOT_FOUND
+from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.labels.handles import is_plain
 from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
 from p2pledger.gateway.labels.referrers import REFERRERS
@@ -70,6 +70,12 @@ class Authoriser:
         if query.caller.is_patient:
             return None
         return await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
+
+    async def lacks_emergency_groups(self, query: RecordQuery) -> bool:
+        """Return whether the caller is breaking the glass while their groups cannot be looked up."""
+        if query.caller.is_patient or query.named_purpose != "BTG":
+            return False
+        return (await self.directory.member(query.caller)).groups.handles is None
 
     async def refuse_chart(self, query: RecordQuery) -> NoReturn:
         """Refuse a search, with the same answer for an unknown patient as for one who has not consented."""
@@ -167,7 +173,7 @@ class Authoriser:
         places = [] if pid is None else decidable(rules, requester, lookup.items)
         if pid is None or not places:
             await self.directory.index_dummy_record(lookup.items[0].resource_type)
-            await self._wait_and_refuse(requester)
+            await self._wait_and_refuse()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels)
@@ -183,7 +189,7 @@ class Authoriser:
         if requester is not None:
             await self.directory.chart_of(NOBODY)
             await self.directory.index_dummy_record(kind)
-        await self._wait_and_refuse(requester)
+        await self._wait_and_refuse()
 
     async def refuse_hidden(self, prediction: Prediction) -> NoReturn:
         """Raise NOT_FOUND for a prediction's hidden records, and have the denial logged after the answer."""
@@ -193,15 +199,14 @@ class Authoriser:
         await self._log_and_refuse(await chart.rules.with_policies(requester, index), requester, index)
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
-        if not rules.needs_groups(requester, index):
+        if not rules.needs_groups(requester, index):  # Otherwise the log could deny a reader whom she has allowed.
             denials = [one for one in rules.plan(requester, index) if not one.should_allow]
             await self.decisions.log_denials_later(requester, denials)
-        await self._wait_and_refuse(requester)
+        await self._wait_and_refuse()
 
-    async def _wait_and_refuse(self, requester: Requester | None) -> NoReturn:
-        """Raise NOT_FOUND, or GROUPS_UNKNOWN if that failure could be why a record is hidden."""
+    async def _wait_and_refuse(self) -> NoReturn:
         await self.timing.wait()
-        raise RequestError(GROUPS_UNKNOWN if requester and requester.has_unknown_groups else NOT_FOUND)
+        raise RequestError(NOT_FOUND)
 
     # Granting
 

@@ -54,7 +54,8 @@ class GroupLookup:
         if seen is None and may_keep:
             return _fall_back_on(known, "the vault service confirmed neither the reader's role nor their groups")
         if seen is not None and not seen.is_suspended:
-            known = seen
+            is_behind = found is earlier and await self._differs_from_list(subject, seen)
+            known = replace(seen, handles=None) if is_behind else seen
         else:
             known = await self._by_list(subject, known, now_ms)
         latest = self._known.get(keys.did, before)
@@ -63,6 +64,16 @@ class GroupLookup:
             known = replace(known, is_suspended=True)
         self._known[keys.did] = known
         return known
+
+    def lacks(self, did: bytes, group: bytes) -> bool:
+        """Return whether a person was last seen not to be in this group."""
+        handles = self._known.get(did, ReaderGroups()).handles
+        return handles is not None and group not in handles
+
+    async def _differs_from_list(self, subject: str, on_chain: ReaderGroups) -> bool:
+        """Return whether the list has other groups. A service of release 0.4.0 reports a change in no other way."""
+        listed = await self._by_list(subject, on_chain, on_chain.seen_ms)
+        return {*(listed.handles or ())} != {*(on_chain.handles or ())}
 
     async def _on_chain(self, keys: PersonKeys, found: EnrolledReply, now_ms: int) -> ReaderGroups | None:
         """Return a person's groups or their suspension, or None if the chain does not say."""

@@ -81,6 +81,8 @@ class OverlayLists:
         results, verdicts = await self._decided(query, results, part)
         if not verdicts and part.count is not None:
             await self.matcher.authoriser.timing.wait()
+        if not verdicts and requester.is_suspended:  # An empty list would mislead the reader.
+            raise RequestError(SUSPENDED)
 
         async def open_page(wanted: Sequence[Match | GrantedRecord], _: Sequence[Match | GrantedRecord]) -> Opened:
             granted = opened([one for one in wanted if isinstance(one, Match)], verdicts)
@@ -114,8 +116,6 @@ class OverlayLists:
     async def _results(
         self, query: RecordQuery, requester: Requester, items: Sequence[ExtractedResource], parameters: Parameters
     ) -> _Results:
-        if requester.is_suspended:  # The chain would deny every match, and the list would look empty.
-            raise RequestError(SUSPENDED)
         placed, base = await place(self.upstream, items), self.upstream.base
         if len({one.patient for one in placed.in_charts}) > self.patients_max:
             raise RequestError(TOO_MANY_PATIENTS)

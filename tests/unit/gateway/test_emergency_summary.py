@@ -12,11 +12,12 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.database import Tables
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.primitives.errors import Code
 from p2pledger.records.emergency import seal_summary
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place
-from tests.unit.gateway.test_unknown_groups import emergency_group, fail, restart, suspend, unlist
+from tests.unit.gateway.test_unknown_groups import break_glass, emergency_group, fail, restart, suspend, unlist
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
@@ -146,12 +147,11 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_c
 async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has_named(ward, monkeypatch):
     """Only Ann has left a summary. A missing record gets the same answer as a hidden one."""
     paths = ("Patient/ann/$summary", "Patient/ben/$summary", "Observation?patient=ben", "Patient/ben", "Patient/nobody")
-    now_ms, token = ward.chain.now_ms, ward.token(amr=["otp"], auth_time=ward.chain.now_ms // 1000)
-    headers = token | {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
+    now_ms = ward.chain.now_ms
 
     async def statuses():
         ward.running.directory._staff._values.clear()
-        return [(await ward.get(path, **headers)).status_code for path in paths]
+        return [(await break_glass(ward, path)).status_code for path in paths]
 
     async def grant(group, btg):
         for patient in (ward.people["ann"], ward.people["ben"]):
@@ -175,4 +175,17 @@ async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has
     await grant(b"z" * 16, "never")
     lose_groups(monkeypatch)
     assert await statuses() == [403, 403, 403, 503, 503], "no group could help"
-    assert [ward.log(name)[-1].decision for name in ("ann", "ben")] == [Code.E_BTG_FORBIDDEN] * 2
+    monkeypatch.undo()
+    await send_once(ward.running.directory.custodian, ward.running.ledger, ward.running.journal)
+    denials = [[line.decision for line in ward.log(name)].count(Code.E_BTG_FORBIDDEN) for name in ("ann", "ben")]
+    assert denials == [1, 3]
+
+
+@pytest.mark.slow
+async def test_a_record_that_the_chain_denies_looks_missing_while_the_groups_are_unknown(ward, monkeypatch):
+    await summary(ward)
+    await suspend(ward, "dr-weber")
+    restart(ward)
+    monkeypatch.setattr(CustodianClient, "reader", fail)
+    monkeypatch.setattr(CustodianClient, "staff_groups", fail)
+    assert [(await break_glass(ward, f"Patient/{name}")).status_code for name in ("ann", "nobody")] == [503, 503]

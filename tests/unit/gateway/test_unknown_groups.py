@@ -21,7 +21,8 @@ from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import EnrolledReply
-from p2pledger.vault.staff_wire import GetStaffChange, StaffGroups
+from p2pledger.vault.links import CONNECTIONS_MAX, VaultConnectionPool
+from p2pledger.vault.staff_wire import GetStaffEntry, StaffGroups
 from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.consents import consent, permit
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in
@@ -191,23 +192,18 @@ async def test_a_suspended_reader_cannot_break_the_glass_until_they_are_resumed(
         (place.folder / "staff.csv").write_text(rows)
         place.patient("ann", observation("pulse"))
 
-        async def break_glass():
-            token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
-            emergency = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"}
-            return await place.get("Observation?patient=ann", **token, **emergency)
-
-        assert ids(await break_glass()) == ["pulse"]
+        assert ids(await break_glass(place)) == ["pulse"]
         await suspend(place, "dr-weber")
-        assert (await break_glass()).status_code == 403
+        assert (await break_glass(place)).status_code == 403
         place.node.is_stuck = True
-        assert ((await break_glass()).status_code, place.running.journal.shown) == (503, 0)
+        assert ((await break_glass(place)).status_code, place.running.journal.shown) == (503, 0)
         place.node.is_stuck = False
         resumption = IdentityResume(place.running.directory._enrolments["dr-weber"].did)
         await place.running.ledger.as_account(place.organisation.account).submit(resumption)
         place.chain.now_ms += 6_000
         place.chain.tick()
         place.node.is_stuck = True
-        assert ids(await break_glass()) == ["pulse"]
+        assert ids(await break_glass(place)) == ["pulse"]
 
 
 async def test_a_known_reader_who_is_listed_again_reads_once_their_resumption_is_deferred(tmp_path, monkeypatch):
@@ -264,27 +260,66 @@ async def test_a_change_in_the_list_counts_at_once_without_a_quorum(tmp_path, mo
         assert logged == [[Code.OK if status == 200 else Code.E_OBJECTION] for status in expected]
 
 
-async def test_a_role_that_is_known_to_have_changed_does_not_return_with_an_outage(tmp_path, monkeypatch):
+async def break_glass(place, path="Observation?patient=ann"):
+    token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
+    return await place.get(path, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"})
+
+
+@pytest.mark.parametrize("is_on_chain", [False, True])
+@pytest.mark.parametrize("row", ["dr-weber,nurse,,er", "dr-weber,physician,,icu"])
+async def test_a_change_that_cannot_be_enrolled_leaves_only_emergency_access(tmp_path, monkeypatch, row, is_on_chain):
+    """As while the service's database is down. The old entry does not return if the service stops answering."""
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        list_reader(place, "dr-weber,physician,,er")
+        await exclude_from_one_chart(place)
+        list_reader(place, row)
+        if is_on_chain:
+            await staff_service(place).check()
+        with monkeypatch.context() as patch:
+            for failing in (("enrol", "enrolled", "reader", "staff_groups"), ("staff_entry",)):
+                for request in failing:
+                    patch.setattr(CustodianClient, request, fail)
+                assert await statuses(place) == [503, 503, 503]
+                assert ids(await break_glass(place)) == ["pulse-ann"]
+                place.running.directory._staff._values.clear()
+        assert await statuses(place) == [403, 200, 403]
+
+
+async def test_a_service_of_release_0_4_0_still_reveals_a_move_to_another_group(tmp_path, monkeypatch):
+    ask = VaultConnectionPool.ask
+
+    async def as_released(self, address, question, *rest):
+        if isinstance(question, GetStaffEntry):
+            raise Rejected(Code.E_FORMAT, "unknown request")
+        return await ask(self, address, question, *rest)
+
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        monkeypatch.setattr(VaultConnectionPool, "ask", as_released)
+        await exclude_from_one_chart(place)
+        monkeypatch.setattr(CustodianClient, "enrolled", fail)
+        for row, expected in (("dr-weber,physician,,", [403, 200, 403]), ("dr-weber,physician,,er", [503] * 3)):
+            list_reader(place, row)
+            assert await statuses(place) == expected
+
+
+async def test_enrolments_that_wait_for_a_quorum_leave_connections_for_other_readers(tmp_path, monkeypatch):
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
         await exclude_from_one_chart(place)
-        list_reader(place, "dr-weber,nurse,,")
-        for failing in (("enrol", "enrolled"), ("is_staff_change_pending",)):
-            for request in failing:
-                monkeypatch.setattr(CustodianClient, request, fail)
-            assert await statuses(place) == [503, 503, 503]
+        directory, waiting = place.running.directory, []
 
+        async def hang(_, subject, *__):
+            waiting.append(subject)
+            await trio.sleep_forever()
 
-async def test_a_service_that_cannot_report_changes_is_still_asked_for_groups():
-    """That is a service of release 0.4.0."""
-
-    async def ask(_, question, *__):
-        if isinstance(question, GetStaffChange):
-            raise Rejected(Code.E_FORMAT, "unknown request")
-        return StaffGroups((b"ward",))
-
-    client = CustodianClient(SimpleNamespace(ask=ask), "address", b"organisation")
-    assert await client.is_staff_change_pending("nina") is False
-    assert await client.staff_groups("nina") == StaffGroups((b"ward",))
+        monkeypatch.setattr(CustodianClient, "enrol", hang)
+        async with trio.open_nursery() as nursery:
+            for number in range(CONNECTIONS_MAX):
+                nursery.start_soon(place.get, "Observation?patient=bo", f"newcomer-{number}")
+            while len(waiting) + directory._enrolling.statistics().tasks_waiting < CONNECTIONS_MAX:
+                await trio.sleep(0.01)
+            directory._staff._values.clear()
+            assert (len(waiting), await statuses(place)) == (CONNECTIONS_MAX // 2, [403, 200, 403])
+            nursery.cancel_scope.cancel()
 
 
 async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing(tmp_path, monkeypatch):
@@ -301,6 +336,7 @@ async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing
         for _ in range(2):
             place.running.directory._staff._values.clear()
             assert await statuses(place) == [403, 200, 403]
+        assert ids(await place.get("Patient")) == ["bo"]
 
 
 def staff_service(place):
