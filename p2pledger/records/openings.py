@@ -6,8 +6,10 @@ in proven state, and the remaining steps are the same for both (see `threshold/k
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeAlias
 
+from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.threshold_keys import deposit_table
 from p2pledger.health import state_keys
@@ -106,6 +108,11 @@ async def newest_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Ho
     Raises like `holders_of`.
     """
     return await _holders(ledger, secret, ledger.state)
+
+
+async def fresh_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
+    """Like `newest_holders_of`, but wait for a checkpoint if the key was reshared after the last. Raises Stale too."""
+    return await _holders(ledger, secret, partial(fresh_state, ledger))
 
 
 async def _holders(ledger: LedgerClient, secret: tuple[int, int], proven: Proven) -> Holders:

@@ -33,7 +33,15 @@ from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.integrity import alert
 from p2pledger.records.manifest import SealedRecord, open_with_key
-from p2pledger.records.openings import Holders, holders_of, newest_holders_of, opening_of, portions, secret_of
+from p2pledger.records.openings import (
+    Holders,
+    fresh_holders_of,
+    holders_of,
+    newest_holders_of,
+    opening_of,
+    portions,
+    secret_of,
+)
 from p2pledger.records.request_scope import DECLARED, RECORDS, declaration, months_of, needed
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Progress, Vault, silent
@@ -312,6 +320,10 @@ async def _keys_of(
         if opening.was_reshared:
             opening = _Opening(job, await newest_holders_of(ledger, secret))
         await ledger.find_validators()
+        heard = await ledger.shares(job.request)
+        await trio.to_thread.run_sync(opening.add, heard.replies)
+    if opening.lacks_shares and opening.was_reshared:  # Validators use new shares before a checkpoint proves them.
+        opening = _Opening(job, await fresh_holders_of(ledger, secret))
         heard = await ledger.shares(job.request)
         await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares or opening.has_invalid_shares:

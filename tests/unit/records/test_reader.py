@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from p2pledger.client.ledger import ClientTimeouts
 from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import alerts_of, decode_alert
@@ -170,6 +171,23 @@ async def test_a_key_is_asked_for_once_and_again_when_it_was_shared_anew(tmp_pat
     assert len(reading.records) == 7
     assert not reading.blamed, "who has new shares is no liar"
     assert sum(holder.states for holder in holders) > asked
+
+
+@pytest.mark.slow
+async def test_a_read_waits_for_the_checkpoint_that_proves_new_shares(tmp_path, monkeypatch):
+    tmp_path.chmod(0o700)
+    ward = Ward(tmp_path)
+    allergies, chain, name = ward.chart.of_classes("allergy"), ward.chain, state_keys.joint_key(1)
+    ward.consent(allergies)
+    async with ward.reader(ward.holders()) as ledger:
+        ticket = await ward.allowed(ledger, allergies)
+        chain.tick()
+        old_proofs, prove = [chain.state_reply(name)] * 4, chain.state_reply
+        hold(chain, CeremonyId(1, 1, 0), ward.keepers)
+        chain.tick()
+        monkeypatch.setattr(chain, "state_reply", lambda key: old_proofs.pop() if old_proofs else prove(key))
+        reading = await read_records(ledger, ward.own, ticket)
+    assert (len(reading.records), reading.blamed, old_proofs) == (7, (), [])
 
 
 async def test_a_straggler_is_not_waited_for(ward: Ward, allergies: ChartIndex) -> None:

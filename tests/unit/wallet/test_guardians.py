@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -9,12 +11,13 @@ from msgspec.structs import replace
 from p2pledger.health.identity.guardian_state import RecoveryFinalize
 from p2pledger.health.key_release import policy, recovery_release
 from p2pledger.health.key_release.policy import ReleaseClock
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.key_release import TooFewShares
-from p2pledger.wallet import guardians
+from p2pledger.wallet import guardians, recoveries
 from p2pledger.wallet.guardians import Acceptance, GuardianApproval, GuardianCard, Invitation, RecoveryRequest
 from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet
 from tests.unit.execution.ledger import hash32, id16
@@ -103,6 +106,19 @@ def test_a_recovered_wallet_has_every_box_key_of_the_lost_one(town: Town) -> Non
         new = new.with_recovered(persona.organisation, boxes)
         olds = [persona.box.public, *(one.public for one in town.patient.former_boxes(persona.organisation))]
         assert [one.public for one in new.former_boxes(persona.organisation)] == olds
+
+
+async def test_old_keys_are_recovered_with_shares_that_no_checkpoint_proves_yet(town, monkeypatch):
+    cards, spare = town.named()
+    new, proven = town.recovered(cards, spare), town.active
+    fresh = hold(town.world, CeremonyId(1, 1, 0), town.keepers)
+    replies = [SimpleNamespace(index=i, share_epoch=1, shares=[one]) for i, one in town.shares(spare, 0, new).items()]
+    ledger = AsyncMock(founding=SimpleNamespace(chain=town.chain))
+    ledger.state.return_value = 1, encode(proven)
+    ledger.shares.return_value = SimpleNamespace(replies=replies, failures=[])
+    monkeypatch.setattr(recoveries, "fresh_state", AsyncMock(return_value=(2, encode(fresh))))
+    opened = await recoveries.open_place(ledger, spare.places[0], new)
+    assert (opened.boxes, opened.wrong) == (town.patient.box_secrets(town.personas[0].organisation), ())
 
 
 def test_too_few_shares_open_nothing_and_the_old_wallet_neither(town: Town) -> None:

@@ -19,8 +19,8 @@ export async function withEarlierKeys(ledger: Ledger, patient: Persona, wallet: 
   const recovery = recoveryId(patient.did, patient.account)
   const shares = new Map<number, Bytes>()
   const failures = await ledger.askEach(patient, async (session) => {
-    const { index, shares: released } = await session.ask('shares', decodeSharesReply, [2, recovery, [[capsule, key_epoch]]])
-    shares.set(index, bytes(released[0]))
+    const { index, shareEpoch, shares: released } = await session.ask('shares', decodeSharesReply, [2, recovery, [[capsule, key_epoch]]])
+    if (shareEpoch === joint.shareEpoch) shares.set(index, bytes(released[0]))
   })
   if (shares.size < joint.commitments.length) throw failures.find((one) => one instanceof Refused) ?? new Unavailable('too few validators')
   const [reader] = boxSecrets(wallet, patient.organisation)

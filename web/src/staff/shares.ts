@@ -16,21 +16,35 @@ const ONE_TIME = 0
 const RELEASE = 1
 const PORTION = 64
 const TRIES = 5
+/** Validators use new shares before a checkpoint proves them, which can take some seconds. */
+const TRIES_AFTER_RESHARING = 9
 const pause = (ms: number) => new Promise((done) => setTimeout(done, ms))
 
-/** By holder, one share per record. A node may be a block behind the one that has decided. */
-async function sharesOf(ledger: Ledger, reader: Persona, access: Access, records: Row[], key: JointKey) {
+async function provenKey(ledger: Ledger, reader: Persona, epoch: number): Promise<JointKey> {
+  const [active] = await ledger.ask(reader, (session) => ledger.rows(session, 'jointKey', [u64(epoch)]))
+  return readJointKey(active)
+}
+
+/** By holder, one share per record, and the key that they fit. A node may be a block behind the one that has decided. */
+export async function sharesOf(ledger: Ledger, reader: Persona, access: Access, records: Row[], key: JointKey) {
   const openings = records.map(([ref, , capsule, epoch, proof]) => [row(ref)[0]!, proof!, epoch!, capsule!])
   const request = [RELEASE, access.id, access.salt, access.scope, openings]
   const shares = new Map<number, Bytes[]>()
+  let wasReshared = false
   for (let tried = 1; ; tried++) {
     const failures = await ledger.askEach(reader, async (session) => {
       const [, holder, , shareEpoch, some] = await session.call('shares', request)
       if (shareEpoch === key.shareEpoch) shares.set(number(holder), row(some).map(bytes))
+      wasReshared ||= number(shareEpoch) > key.shareEpoch
     })
-    if (shares.size >= key.commitments.length) return shares
-    if (tried === TRIES) throw failures[0] ?? new Unavailable('too few validators')
+    if (shares.size >= key.commitments.length) return { key, shares }
+    if (tried >= (wasReshared ? TRIES_AFTER_RESHARING : TRIES)) throw failures[0] ?? new Unavailable('too few validators')
     await pause(300 * tried)
+    const newest = wasReshared ? await provenKey(ledger, reader, number(records[0]![3])) : key
+    if (newest.shareEpoch > key.shareEpoch) {
+      key = newest
+      shares.clear()
+    }
   }
 }
 
@@ -51,12 +65,13 @@ async function opened(chain: Bytes, access: Access, record: Row, key: JointKey, 
 export async function* openRecords(ledger: Ledger, reader: Persona, access: Access): AsyncGenerator<OwnRecord> {
   for (const epoch of new Set(access.sealed.map((one) => number(one[3])))) {
     if (epoch === ONE_TIME) continue
-    const [active] = await ledger.ask(reader, (session) => ledger.rows(session, 'jointKey', [u64(epoch)]))
-    const key = readJointKey(active)
+    let key = await provenKey(ledger, reader, epoch)
     const alike = access.sealed.filter((one) => one[3] === epoch)
     for (let at = 0; at < alike.length; at += PORTION) {
       const records = alike.slice(at, at + PORTION)
-      const shares = [...(await sharesOf(ledger, reader, access, records, key))]
+      const released = await sharesOf(ledger, reader, access, records, key)
+      const shares = [...released.shares]
+      key = released.key
       for (const [place, record] of records.entries()) {
         yield opened(ledger.chain, access, record, key, new Map(shares.map(([holder, some]) => [holder, some[place]!])))
         await pause(0) // the screen stays alive
