@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeAlias
 
-from p2pledger.client.fresh import fresh_state
+from p2pledger.client.fresh import Stale, fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.threshold_keys import deposit_table
 from p2pledger.health import state_keys
@@ -111,8 +111,11 @@ async def newest_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Ho
 
 
 async def fresh_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
-    """Like `newest_holders_of`, but wait for a checkpoint if the key was reshared after the last. Raises Stale too."""
-    return await _holders(ledger, secret, partial(fresh_state, ledger))
+    """Like `newest_holders_of`, but wait a little for a checkpoint if the key was reshared after the last."""
+    try:
+        return await _holders(ledger, secret, partial(fresh_state, ledger))
+    except Stale:  # One node that hangs can use up the wait, although the checkpoint has come.
+        return await newest_holders_of(ledger, secret)
 
 
 async def _holders(ledger: LedgerClient, secret: tuple[int, int], proven: Proven) -> Holders:

@@ -324,8 +324,10 @@ async def _keys_of(
         await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares and opening.was_reshared:  # Validators use new shares before a checkpoint proves them.
         opening = _Opening(job, await fresh_holders_of(ledger, secret))
-        heard = await ledger.shares(job.request)
         await trio.to_thread.run_sync(opening.add, heard.replies)
+        if opening.lacks_shares:  # Some of them had yet to get theirs.
+            heard = await ledger.shares(job.request)
+            await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares or opening.has_invalid_shares:
         await ledger.load_member_names()
     blamed = list(opening.blamed(ledger.epochs))

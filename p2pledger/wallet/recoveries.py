@@ -10,7 +10,6 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.shares import ShareReplies
 from p2pledger.client.threshold_keys import newest, of_epoch
 from p2pledger.health import state_keys
-from p2pledger.health.threshold_key.contracts import decode_active_key
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians
@@ -103,8 +102,8 @@ async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) 
         heard = await ledger.shares(request, enough)
         if enough is None and any(reply.share_epoch > active.key.share_epoch for reply in heard.replies):
             with suppress(Stale):  # Validators use new shares before a checkpoint proves them.
-                _, data = await fresh_state(ledger, state_keys.joint_key(active.key.key_epoch))
-                active = active if data is None else decode_active_key(data)
+                await fresh_state(ledger, state_keys.joint_key(active.key.key_epoch))
+            active = await of_epoch(ledger, active.key.key_epoch) or active
         shares = {reply.index: reply.shares[0] for reply in heard.replies}
         try:
             boxes, opened = guardians.open_boxes(place, wallet, ledger.founding.chain, active, shares)

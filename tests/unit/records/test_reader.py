@@ -9,6 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from p2pledger.client import fresh
 from p2pledger.client.ledger import ClientTimeouts
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health import state_keys
@@ -174,7 +175,10 @@ async def test_a_key_is_asked_for_once_and_again_when_it_was_shared_anew(tmp_pat
 
 
 @pytest.mark.slow
-async def test_a_read_waits_for_the_checkpoint_that_proves_new_shares(tmp_path, monkeypatch):
+@pytest.mark.parametrize("old_proofs", [4, 3], ids=["in time", "just after the wait"])
+async def test_a_read_waits_for_the_checkpoint_that_proves_new_shares(tmp_path, monkeypatch, old_proofs):
+    if old_proofs == 3:
+        monkeypatch.setattr(fresh, "WAIT_S", 0)
     tmp_path.chmod(0o700)
     ward = Ward(tmp_path)
     allergies, chain, name = ward.chart.of_classes("allergy"), ward.chain, state_keys.joint_key(1)
@@ -182,12 +186,12 @@ async def test_a_read_waits_for_the_checkpoint_that_proves_new_shares(tmp_path, 
     async with ward.reader(ward.holders()) as ledger:
         ticket = await ward.allowed(ledger, allergies)
         chain.tick()
-        old_proofs, prove = [chain.state_reply(name)] * 4, chain.state_reply
+        old, prove = [chain.state_reply(name)] * old_proofs, chain.state_reply
         hold(chain, CeremonyId(1, 1, 0), ward.keepers)
         chain.tick()
-        monkeypatch.setattr(chain, "state_reply", lambda key: old_proofs.pop() if old_proofs else prove(key))
+        monkeypatch.setattr(chain, "state_reply", lambda key: old.pop() if old else prove(key))
         reading = await read_records(ledger, ward.own, ticket)
-    assert (len(reading.records), reading.blamed, old_proofs) == (7, (), [])
+    assert (len(reading.records), reading.blamed, old) == (7, (), [])
 
 
 async def test_a_straggler_is_not_waited_for(ward: Ward, allergies: ChartIndex) -> None:

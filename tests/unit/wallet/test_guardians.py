@@ -116,7 +116,11 @@ async def test_old_keys_are_recovered_with_shares_that_no_checkpoint_proves_yet(
     ledger = AsyncMock(founding=SimpleNamespace(chain=town.chain))
     ledger.state.return_value = 1, encode(proven)
     ledger.shares.return_value = SimpleNamespace(replies=replies, failures=[])
-    monkeypatch.setattr(recoveries, "fresh_state", AsyncMock(return_value=(2, encode(fresh))))
+
+    async def wait_for_checkpoint(*_):
+        ledger.state.return_value = 2, encode(fresh)
+
+    monkeypatch.setattr(recoveries, "fresh_state", wait_for_checkpoint)
     opened = await recoveries.open_place(ledger, spare.places[0], new)
     assert (opened.boxes, opened.wrong) == (town.patient.box_secrets(town.personas[0].organisation), ())
 
