@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Generic, TypeVar
 
 import trio
@@ -25,6 +26,7 @@ from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.people.reader_groups import GroupLookup, ReaderGroups
+from p2pledger.gateway.people.staff_enrolment import EnrolmentCheck
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.policies import ChartPolicies
@@ -39,11 +41,10 @@ from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, EnrolledReply
-from p2pledger.vault.links import CONNECTIONS_MAX
 from p2pledger.wallet.keyring import PersonKeys
 
 K = TypeVar("K", bound=Hashable)
@@ -52,14 +53,10 @@ _CACHED_MS = 60_000
 _REVISION_MS, _REVISION_RETRY_MS, _REVISION_TIMEOUT_S = 2_000, 5_000, 1.0
 """How soon to ask again whether the staff list has changed, after a reply and after none, and how long to wait."""
 _CACHED_MAX, _STAFF_MAX = 10_000, 100_000
-_ENROLMENTS_AT_ONCE = CONNECTIONS_MAX // 2
-"""Without a quorum, an enrolment holds its connection for seconds. The others stay free for everybody else."""
 _SIGNED_FOR_MS = 23 * 3_600_000
 """How long a signed registration stays valid. As for accesses, the chain allows a day, but clocks differ."""
 _NOBODY = bytes(16)
 """A dummy pid that no patient has."""
-_PRIVILEGED_ROLES = ("auditor", "clerk")
-"""These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 
 _NO_GROUPS = ReaderGroups(())
 
@@ -103,17 +100,6 @@ def _kind(caller: Bearer) -> StaffKind:
     return "service" if caller.is_service else "practitioner"
 
 
-async def _ask_briefly(ask: Callable[[str], Awaitable[V]], subject: str) -> V | None:
-    """Ask the custodian service about a person, and return None if it cannot say. Raises Rejected(E_ROLE)."""
-    with trio.move_on_after(REPLY_TIMEOUT_S):
-        try:
-            return await ask(subject)
-        except P2PLedgerError as error:
-            if isinstance(error, Rejected) and error.code is Code.E_ROLE:
-                raise
-    return None
-
-
 class MemberDirectory:
     """The `PeopleDirectory` of a member's gateway, which caches the custodian service's replies briefly."""
 
@@ -139,10 +125,8 @@ class MemberDirectory:
         self._revisions: _ExpiringCache[None, bytes] = _ExpiringCache()
         self._revision = b""
         self._enrolments = LRUCache[str, EnrolledReply](_STAFF_MAX)
-        self._outdated: set[str] = set()
-        """The people whose entry in the staff list has changed, and who could not be enrolled anew yet."""
-        self._enrolling = trio.Semaphore(_ENROLMENTS_AT_ONCE)
         self._groups = GroupLookup(custodian, _STAFF_MAX, REPLY_TIMEOUT_S)
+        self._check = EnrolmentCheck(custodian, self._groups)
         self._patients: _ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = _ExpiringCache()
         self._ordinary: _ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = _ExpiringCache()
 
@@ -174,55 +158,23 @@ class MemberDirectory:
         """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
         subject, now_ms = caller.subject, self.ledger.time.now_ms()
         keys = self._staff_keys.of(caller.issuer, subject)
+        enrol = partial(self.enrol, keys, subject, self._staff_keys.attestation(caller.issuer, subject), _kind(caller))
         try:
-            found = await self._enrolment_of(caller, keys, now_ms)
+            found = await self._check.current(subject, keys.did, self._enrolments.get(subject), enrol, now_ms)
         except Rejected as error:
             self._enrolments.pop(subject, None)
-            self._outdated.discard(subject)
+            self._check.outdated.discard(subject)
             if error.code is Code.E_ROLE:
                 raise RequestError(NOT_ENROLLED) from error
             raise
         earlier, self._enrolments[subject] = self._enrolments.get(subject), found
         groups = await self._groups.of(subject, keys, found, earlier, now_ms)
-        if subject in self._outdated:  # That leaves them only emergency access, for which the service checks the list.
+        if subject in self._check.outdated:  # That leaves only emergency access, for which the service checks the list.
             groups = replace(groups, handles=None)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups.handles or (), found.may_break_glass)
         valid_ms = _REVISION_RETRY_MS if groups.handles is None or groups.is_suspended else _CACHED_MS
         until_ms = min(found.until_ms, self.ledger.time.now_ms() + valid_ms)
         return until_ms, Practitioner(keys, reader, found.is_waiting, groups)
-
-    async def _enrolment_of(self, caller: Bearer, keys: PersonKeys, now_ms: int) -> EnrolledReply:
-        """Return a caller's enrolment, or the earlier one itself if the service cannot confirm or replace it.
-
-        A change in the staff list takes a full enrolment, because only that can be deferred while there is no quorum.
-        Raises Rejected(E_ROLE) if the caller is not on the list.
-        """
-        subject, earlier = caller.subject, self._enrolments.get(caller.subject)
-        if earlier is None or earlier.until_ms <= now_ms or earlier.role in _PRIVILEGED_ROLES:
-            return await self._enrol_caller(caller, keys)
-        if subject in self._outdated or await self._has_changed(subject, earlier):
-            self._outdated.add(subject)
-            with suppress(Unavailable, PeerFault):
-                return await self._enrol_caller(caller, keys)
-            return earlier
-        found = await _ask_briefly(self.custodian.enrolled, subject) or earlier
-        return found if found.did == keys.did else await self._enrol_caller(caller, keys)
-
-    async def _has_changed(self, subject: str, earlier: EnrolledReply) -> bool:
-        """Return whether the staff list is known to differ from an earlier enrolment, or from the chain."""
-        entry = None if self._groups.is_service_down else await _ask_briefly(self.custodian.staff_entry, subject)
-        if entry is None:
-            return False
-        if entry.is_pending or (entry.role, bool(entry.emergency_group)) != (earlier.role, earlier.may_break_glass):
-            return True
-        return entry.emergency_group is not None and self._groups.lacks(earlier.did, entry.emergency_group)
-
-    async def _enrol_caller(self, caller: Bearer, keys: PersonKeys) -> EnrolledReply:
-        attestation = self._staff_keys.attestation(caller.issuer, caller.subject)
-        async with self._enrolling:
-            found = await self.enrol(keys, caller.subject, attestation, _kind(caller))
-        self._outdated.discard(caller.subject)
-        return found
 
     async def enrol(
         self, keys: PersonKeys, subject: str, attestation: bytes, kind: StaffKind = "practitioner"

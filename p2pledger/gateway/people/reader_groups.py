@@ -65,10 +65,13 @@ class GroupLookup:
         self._known[keys.did] = known
         return known
 
-    def lacks(self, did: bytes, group: bytes) -> bool:
-        """Return whether a person was last seen not to be in this group."""
-        handles = self._known.get(did, ReaderGroups()).handles
-        return handles is not None and group not in handles
+    def forget_unless_in(self, did: bytes, group: bytes | None) -> bool:
+        """Forget a person's last known groups if they lack this one, and return whether they did."""
+        known = self._known.get(did, ReaderGroups())
+        if group is None or known.handles is None or group in known.handles:
+            return False
+        self._known[did] = replace(known, handles=None)
+        return True
 
     async def _differs_from_list(self, subject: str, on_chain: ReaderGroups) -> bool:
         """Return whether the list has other groups. A service of release 0.4.0 reports a change in no other way."""

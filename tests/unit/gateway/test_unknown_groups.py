@@ -13,6 +13,7 @@ from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.people import staff_enrolment
 from p2pledger.gateway.people.reader_groups import KEPT_MS, GroupLookup, ReaderGroups
 from p2pledger.health.consent.contracts import PolicyException, role_handle
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
@@ -302,24 +303,61 @@ async def test_a_service_of_release_0_4_0_still_reveals_a_move_to_another_group(
             assert await statuses(place) == expected
 
 
-async def test_enrolments_that_wait_for_a_quorum_leave_connections_for_other_readers(tmp_path, monkeypatch):
+async def test_enrolments_that_wait_for_a_quorum_keep_nobody_from_breaking_the_glass(tmp_path, monkeypatch):
+    """They hold only some of the connections, and neither an unchanged nor a changed reader queues behind them."""
     async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        newcomers = [f"newcomer-{number}" for number in range(CONNECTIONS_MAX)]
+        rows = "".join(f"{one},nurse,,\n" for one in newcomers)
+        list_reader(place, f"{rows}dr-weber,physician,,er")
         await exclude_from_one_chart(place)
-        directory, waiting = place.running.directory, []
+        enrol, waiting = CustodianClient.enrol, []
 
-        async def hang(_, subject, *__):
-            waiting.append(subject)
-            await trio.sleep_forever()
+        async def hang(self, subject, *rest):
+            if subject in newcomers:
+                waiting.append(subject)
+                await trio.sleep_forever()
+            return await enrol(self, subject, *rest)
 
         monkeypatch.setattr(CustodianClient, "enrol", hang)
+        monkeypatch.setattr(staff_enrolment, "_QUEUE_WAIT_S", 0.01)
         async with trio.open_nursery() as nursery:
-            for number in range(CONNECTIONS_MAX):
-                nursery.start_soon(place.get, "Observation?patient=bo", f"newcomer-{number}")
-            while len(waiting) + directory._enrolling.statistics().tasks_waiting < CONNECTIONS_MAX:
+            for one in newcomers:
+                nursery.start_soon(place.get, "Observation?patient=bo", one)
+            while len(waiting) + place.running.directory._check._changing.statistics().tasks_waiting < len(newcomers):
                 await trio.sleep(0.01)
-            directory._staff._values.clear()
-            assert (len(waiting), await statuses(place)) == (CONNECTIONS_MAX // 2, [403, 200, 403])
+            restart(place)
+            assert await statuses(place) == [403, 200, 403]
+            list_reader(place, f"{rows}dr-weber,physician,,icu")
+            assert (await statuses(place), ids(await break_glass(place))) == ([503] * 3, ["pulse-ann"])
+            assert len(waiting) == staff_enrolment.CHANGES_AT_ONCE < CONNECTIONS_MAX
             nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_the_old_groups_do_not_outlive_a_move_although_the_new_ones_are_unknown(
+    tmp_path, monkeypatch, has_expired
+):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        list_reader(place, "dr-weber,physician,,er")
+        await exclude_from_one_chart(place)
+        if has_expired:
+            enrolments = place.running.directory._enrolments
+            enrolments["dr-weber"] = replace(enrolments["dr-weber"], until_ms=0)
+        list_reader(place, "dr-weber,physician,,icu")
+        for request in ("reader", "staff_groups"):
+            monkeypatch.setattr(CustodianClient, request, fail)
+        assert await statuses(place) == [503, 503, 503]
+
+
+async def test_a_reader_is_served_again_when_a_change_that_could_not_be_enrolled_is_taken_back(tmp_path, monkeypatch):
+    async with place_in(tmp_path, rules=3, leases=NO_LEASES) as place:
+        await exclude_from_one_chart(place)
+        with monkeypatch.context() as patch:
+            patch.setattr(CustodianClient, "enrol", fail)
+            list_reader(place, "dr-weber,nurse,,")
+            assert await statuses(place) == [503, 503, 503]
+        list_reader(place, "dr-weber,physician,,")
+        assert await statuses(place) == [403, 200, 403]
 
 
 async def test_a_resumed_reader_keeps_reading_while_the_service_confirms_nothing(tmp_path, monkeypatch):
