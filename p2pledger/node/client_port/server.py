@@ -161,9 +161,11 @@ class Server(LedgerServer):
                 return await self.depositing.deposit(session, request)
             case api.Judge():
                 await self._demand_reader(session, request.request.access_id)
+                await self.releasing.wait_until_current()
                 return self.releasing.judge(request)
             case dry_run_api.JudgeAccess():
                 await self._demand_reader(session, request.access_id)
+                await self.releasing.wait_until_current()
                 return self.releasing.judge_access(request)
             case lease_api.WatchLeases() | lease_api.GetLeases():
                 return await self.leases.answer(session.account, request)

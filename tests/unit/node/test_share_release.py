@@ -25,7 +25,7 @@ from p2pledger.health_wire.dry_run_api import Foresee, JudgeAccess
 from p2pledger.health_wire.share_api import ProbeShare
 from p2pledger.network.clients import Session
 from p2pledger.node.keys import share_release
-from p2pledger.node.keys.share_release import ShareReleaseHandler, is_current
+from p2pledger.node.keys.share_release import CATCH_UP_WAIT_S, ShareReleaseHandler, is_current
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
@@ -310,7 +310,7 @@ def told(node: Node, *heights: int) -> None:
         node.tip.peer_activity.on_peer_message(card.node, Status(Epoch(0), View(0), True, Height(height)))
 
 
-async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart) -> None:
+async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart, autojump_clock) -> None:
     """E_STALE while it catches up, and while somebody honest says that the chain is further."""
     request = chart.allow(0)
     window, height = node.tip.founding.parameters.window, chart.world.height
@@ -321,6 +321,68 @@ async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart) 
     assert await node.refusal(request) == Code.E_STALE
     told(node, height + window, height + window)
     assert len((await node.shares(request)).shares) == 1
+
+
+def fall_behind(node, nursery, meanwhile=lambda: None):
+    """Leave the tip for a moment, as every validator does when an epoch starts."""
+
+    async def catch_up():
+        await trio.sleep(CATCH_UP_WAIT_S / 2)
+        meanwhile()
+        node.tip.is_at_tip = True
+
+    node.tip.is_at_tip = False
+    nursery.start_soon(catch_up)
+
+
+@pytest.mark.parametrize("during_release", [False, True])
+@pytest.mark.parametrize("is_revoked", [False, True])
+async def test_a_read_at_the_start_of_an_epoch_is_judged_once_the_node_is_current(
+    node, chart, nursery, autojump_clock, during_release, is_revoked
+):
+    request = chart.allow(0)
+
+    def missed_block():
+        if is_revoked:
+            assert chart.world.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+
+    def start_epoch():
+        chart.world.register("porter", "practitioner", TAL, "Tal")
+        fall_behind(node, nursery, missed_block)
+
+    if during_release:
+        node.meanwhile = start_epoch
+    else:
+        start_epoch()
+    if is_revoked:
+        assert await node.refusal(request) == Code.E_REVOKED
+    else:
+        assert len((await node.shares(request)).shares) == 1
+
+
+async def test_a_preview_waits_for_a_node_that_has_just_fallen_behind(node, chart, nursery, autojump_clock):
+    question = Foresee(5, AccountKey(DOCTOR.public), (chart.world.request("allergies"),))
+    fall_behind(node, nursery)
+    assert [one.code for one in (await node.releasing.foresee(question)).decisions] == [Code.OK]
+
+
+async def test_a_node_that_stays_behind_refuses_at_once_until_the_next_epoch(node, chart, autojump_clock):
+    request = chart.allow(0)
+
+    async def waited_s():
+        began_s = trio.current_time()
+        assert await node.refusal(request) == Code.E_STALE
+        return round(trio.current_time() - began_s, 1)
+
+    node.tip.is_at_tip = False
+    assert [await waited_s(), await waited_s()] == [CATCH_UP_WAIT_S, 0]
+    node.tip.replica.epoch = Epoch(1)
+    assert [await waited_s(), await waited_s()] == [CATCH_UP_WAIT_S, 0]
+    assert node.durable == []
+    node.tip.is_at_tip = True
+    await node.shares(request)
+    node.tip.is_at_tip = False
+    assert await waited_s() == CATCH_UP_WAIT_S
 
 
 def test_one_liar_cannot_make_a_node_silent(node: Node, chart: Chart) -> None:
