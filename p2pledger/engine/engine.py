@@ -101,6 +101,8 @@ class Engine:
         """Whether the present event only queued or counted a vote. In a large consortium, nearly all events do."""
         self._replica_events: deque[replica_event.Event] = deque()
         self.view_changes = 0
+        self.epoch_began_ms: int | None = None
+        """The monotonic time of the last change of epoch, or None if there was none since the node started."""
         executor = self.executor = Executor(self.charters, rules, ledger, state)
         self.admission = Admission(founding, executor, Mempool() if mempool is None else mempool)
         self._ending = EpochEndWatcher(self.charters, executor)
@@ -376,6 +378,7 @@ class Engine:
             self._stopped = True
             yield Stop(str(error), is_divergence=False, cause=error)
             return
+        self.epoch_began_ms = self._timers.now.monotonic_ms
         yield Note("epoch_entered", (("epoch", charter.epoch), ("height", charter.boundary.height + 1)))
         yield from self._perform(self.replica.start())
         for node in sorted(self.router.links):

@@ -75,6 +75,8 @@ class LeaseWatch:
     now_ms: Callable[[], int]
     is_cut_off: Callable[[], bool] = lambda: False
     """Returns whether the node cannot reach a quorum, and so would not hear of a revocation."""
+    wait_for_new_epoch: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+    """Waits for a node that is not fresh only because an epoch has just begun."""
     _noted: int = -1
     """The last height whose writes were noted."""
     _floor: int = 0
@@ -107,6 +109,8 @@ class LeaseWatch:
             return LeasesReply(request.id, tuple(self._status(account, one) for one in request.leases))
         deadline, checked = trio.current_time() + request.wait_ms / 1000, None
         while True:
+            if not self.is_fresh():
+                await self.wait_for_new_epoch()
             if self.is_cut_off():
                 return LeasesChanged(request.id, tuple((access_id, None) for access_id, _ in request.leases))
             if not self.is_fresh():

@@ -78,12 +78,21 @@ class Server(LedgerServer):
         self.released = ReleasedClients(self.engine, self.handle)
         self.subscribers = ReleasedSubscribers(self.feed, self.engine.charters)
         self.leases = LeaseWatch(
-            self.engine.executor, receipts.next_block, self._is_fresh, self._time_of, self._now_ms, self._is_cut_off
+            self.engine.executor,
+            receipts.next_block,
+            self._is_fresh,
+            self._time_of,
+            self._now_ms,
+            self._is_cut_off,
+            self._wait_for_new_epoch,
         )
         self.engine.executor.on_written = self.leases.note
 
     def _is_fresh(self) -> bool:
         return self.releasing.is_fresh()
+
+    async def _wait_for_new_epoch(self) -> None:
+        await self.releasing.wait_for_new_epoch()
 
     def _now_ms(self) -> int:
         return self.releasing.now().wall_ms
@@ -161,11 +170,11 @@ class Server(LedgerServer):
                 return await self.depositing.deposit(session, request)
             case api.Judge():
                 await self._demand_reader(session, request.request.access_id)
-                await self.releasing.wait_until_current()
+                await self.releasing.wait_for_new_epoch()
                 return self.releasing.judge(request)
             case dry_run_api.JudgeAccess():
                 await self._demand_reader(session, request.access_id)
-                await self.releasing.wait_until_current()
+                await self.releasing.wait_for_new_epoch()
                 return self.releasing.judge_access(request)
             case lease_api.WatchLeases() | lease_api.GetLeases():
                 return await self.leases.answer(session.account, request)

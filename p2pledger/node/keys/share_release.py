@@ -35,7 +35,7 @@ from p2pledger.network.clients import Session
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable
-from p2pledger.primitives.ids import Bytes16, Epoch, Height, ValidatorId
+from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 from p2pledger.state.view import StateView
 from p2pledger.threshold.group import Random
 from p2pledger.threshold.key_release import ShareHolder
@@ -50,8 +50,11 @@ ACCESS_WAIT_S = 2.0
 """How long to wait for an access that this node has not executed yet. The reader's receipt may be from a
 faster node.
 """
-CATCH_UP_WAIT_S, _POLL_S = 2.0, 0.02
-"""How long requests wait for a node that has just stopped being current."""
+NEW_EPOCH_WAIT_MS = 1_000
+"""For how long after the start of an epoch requests wait for this node to be current again. It must stay below the time
+that gateways and vault services give a node to answer, 2 s and 1.5 s.
+"""
+_POLL_S = 0.02
 
 T = TypeVar("T")
 HolderOf = Callable[[ActiveKey], LongTermHolder | None]
@@ -93,8 +96,6 @@ class ShareReleaseHandler:
     """Asks the validators which shares they hold. None if the node has no peer links."""
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
-    _waits_until: tuple[Epoch, float] | None = None
-    """The epoch in which this node was found to be behind, and the time at which requests stop waiting for it."""
 
     async def shares(self, session: Session, question: api.GetShares) -> api.SharesReply:
         """Return the decryption shares for a request, encrypted to the reader. Raises Rejected."""
@@ -102,7 +103,7 @@ class ShareReleaseHandler:
         try:
             await self._wait_for(lambda state: recovery_release.requester_of(request, state))
             self._demand_reader(session, request)
-            await self.wait_until_current()
+            await self.wait_for_new_epoch()
             held = self._held(request)
             with room(self._under_way, session, len(request.openings)):
                 shares = await self._released(request, held)
@@ -118,7 +119,7 @@ class ShareReleaseHandler:
         Raises Rejected.
         """
         self._demand_member(session)
-        await self.wait_until_current()
+        await self.wait_for_new_epoch()
         if not self.is_fresh():
             raise Rejected(Code.E_STALE, f"this node is at height {self._height} and may be behind")
         held = self._held_of(question.key_epoch, (question.capsule,))
@@ -137,7 +138,7 @@ class ShareReleaseHandler:
             self._demand_member(session)
         if self.count_shares is None:
             raise Unavailable("this node has no links to validators")
-        await self.wait_until_current()
+        await self.wait_for_new_epoch()
         return await self.count_shares(question.id)
 
     def _demand_member(self, session: Session) -> None:
@@ -168,7 +169,7 @@ class ShareReleaseHandler:
         """
         decisions = []
         for request in question.requests:
-            await self.wait_until_current()
+            await self.wait_for_new_epoch()
             if not self._is_current:
                 raise Unavailable("this node has not caught up with the chain yet; try again or ask another node")
             found = policy.foresee(self.engine.executor.state, request, question.reader, self._moment())
@@ -182,20 +183,17 @@ class ShareReleaseHandler:
         decided = await self._wait_for(lambda state: access_contracts.access_of(access_id, state))
         return decided is not None and decided.author == session.account
 
-    async def wait_until_current(self) -> None:
-        """Wait briefly if this node has just stopped being current. The caller must still check that it is.
+    async def wait_for_new_epoch(self) -> None:
+        """If an epoch has just begun, wait until this node is current again. The caller must still check that it is.
 
-        When an epoch starts, all validators are in that state at once, until their peers have answered (P19), so a
-        reader has no other node to turn to. A node that stays behind goes back to refusing at once.
+        All validators then wait for their peers at the same time (P18), so a reader has no other node to turn to.
         """
-        while not self._is_current:
-            epoch = self.engine.replica.epoch
-            if self._waits_until is None or self._waits_until[0] != epoch:
-                self._waits_until = epoch, trio.current_time() + CATCH_UP_WAIT_S
-            if trio.current_time() >= self._waits_until[1]:
-                return
-            await trio.sleep(_POLL_S)
-        self._waits_until = None
+        began_ms = self.engine.epoch_began_ms
+        if began_ms is None or self._is_current:
+            return
+        with trio.move_on_after(max(0, began_ms + NEW_EPOCH_WAIT_MS - self.now().monotonic_ms) / 1000):
+            while not self._is_current:
+                await trio.sleep(_POLL_S)
 
     async def _wait_for(self, find: Callable[[StateView], T | None]) -> T | None:
         """Return the result of `find`, waiting up to ACCESS_WAIT_S for a block that makes it other than None."""
@@ -209,7 +207,7 @@ class ShareReleaseHandler:
         await self.write_down(entries)
         shares = await self._computed(entries, request, held.holder)
         if self.engine.executor.executed != judged_at:
-            await self.wait_until_current()
+            await self.wait_for_new_epoch()
             self._permitted(request)
         if held.key_epoch != ONE_TIME_EPOCH and not self._is_newest(held):
             raise Rejected(Code.E_NO_SHARE, f"key epoch {held.key_epoch} was reshared during the request; ask again")

@@ -22,10 +22,10 @@ from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.threshold_key.contracts import ActiveKey, newest_key
 from p2pledger.health_wire import api
 from p2pledger.health_wire.dry_run_api import Foresee, JudgeAccess
-from p2pledger.health_wire.share_api import ProbeShare
+from p2pledger.health_wire.share_api import CountShares, ProbeShare
 from p2pledger.network.clients import Session
 from p2pledger.node.keys import share_release
-from p2pledger.node.keys.share_release import CATCH_UP_WAIT_S, ShareReleaseHandler, is_current
+from p2pledger.node.keys.share_release import NEW_EPOCH_WAIT_MS, ShareReleaseHandler, is_current
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
@@ -49,6 +49,7 @@ class Tip:
         self._world = world
         self.founding, self.chain = world.founding, world.chain
         self.is_at_tip = True
+        self.epoch_began_ms = None
         self.me = NodeId(bytes(32))
         self.replica = Replica(first_epoch_config(world.founding), None)
         self.peer_activity = PeerActivity(self.replica, Timers(Now(0, 0)))
@@ -310,7 +311,7 @@ def told(node: Node, *heights: int) -> None:
         node.tip.peer_activity.on_peer_message(card.node, Status(Epoch(0), View(0), True, Height(height)))
 
 
-async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart, autojump_clock) -> None:
+async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart) -> None:
     """E_STALE while it catches up, and while somebody honest says that the chain is further."""
     request = chart.allow(0)
     window, height = node.tip.founding.parameters.window, chart.world.height
@@ -323,16 +324,16 @@ async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart, 
     assert len((await node.shares(request)).shares) == 1
 
 
-def fall_behind(node, nursery, meanwhile=lambda: None):
-    """Leave the tip for a moment, as every validator does when an epoch starts."""
+def begin_epoch(node, nursery, meanwhile=lambda: None):
+    """Leave the tip for a moment, as every validator does when an epoch begins."""
 
-    async def catch_up():
-        await trio.sleep(CATCH_UP_WAIT_S / 2)
+    async def hear_peers():
+        await trio.sleep(NEW_EPOCH_WAIT_MS / 2_000)
         meanwhile()
         node.tip.is_at_tip = True
 
-    node.tip.is_at_tip = False
-    nursery.start_soon(catch_up)
+    node.tip.is_at_tip, node.tip.epoch_began_ms = False, 0
+    nursery.start_soon(hear_peers)
 
 
 @pytest.mark.parametrize("during_release", [False, True])
@@ -348,7 +349,7 @@ async def test_a_read_at_the_start_of_an_epoch_is_judged_once_the_node_is_curren
 
     def start_epoch():
         chart.world.register("porter", "practitioner", TAL, "Tal")
-        fall_behind(node, nursery, missed_block)
+        begin_epoch(node, nursery, missed_block)
 
     if during_release:
         node.meanwhile = start_epoch
@@ -360,29 +361,32 @@ async def test_a_read_at_the_start_of_an_epoch_is_judged_once_the_node_is_curren
         assert len((await node.shares(request)).shares) == 1
 
 
-async def test_a_preview_waits_for_a_node_that_has_just_fallen_behind(node, chart, nursery, autojump_clock):
+async def test_previews_probes_and_counts_wait_at_the_start_of_an_epoch(node, chart, nursery, autojump_clock):
     question = Foresee(5, AccountKey(DOCTOR.public), (chart.world.request("allergies"),))
-    fall_behind(node, nursery)
+    begin_epoch(node, nursery)
     assert [one.code for one in (await node.releasing.foresee(question)).decisions] == [Code.OK]
 
+    release, label = LongTerm(newest_key(chart.world.state).key), probe_label(chart.world.chain, 1)
+    probe = ProbeShare(1, 1, release.wrap(b"s" * 32, label, chart.random), BoxSecret(bytes(range(32))).public)
+    begin_epoch(node, nursery)
+    assert len((await node.releasing.probe(by(BERG), probe)).shares) == 1
 
-async def test_a_node_that_stays_behind_refuses_at_once_until_the_next_epoch(node, chart, autojump_clock):
-    request = chart.allow(0)
+    async def is_at_tip(_):
+        return node.tip.is_at_tip
 
-    async def waited_s():
-        began_s = trio.current_time()
-        assert await node.refusal(request) == Code.E_STALE
-        return round(trio.current_time() - began_s, 1)
+    node.releasing.count_shares = is_at_tip
+    begin_epoch(node, nursery)
+    assert await node.releasing.count(by(BERG), CountShares(1)) is True
 
-    node.tip.is_at_tip = False
-    assert [await waited_s(), await waited_s()] == [CATCH_UP_WAIT_S, 0]
-    node.tip.replica.epoch = Epoch(1)
-    assert [await waited_s(), await waited_s()] == [CATCH_UP_WAIT_S, 0]
+
+@pytest.mark.parametrize(("began_ms", "wait_s"), [(None, 0), (0, 1), (-700, 0.3), (-3_600_000, 0)])
+async def test_a_node_that_stays_behind_holds_requests_only_in_an_epochs_first_second(
+    node, chart, autojump_clock, began_ms, wait_s
+):
+    node.tip.is_at_tip, node.tip.epoch_began_ms = False, began_ms
+    assert await node.refusal(chart.allow(0)) == Code.E_STALE
+    assert trio.current_time() == pytest.approx(wait_s)
     assert node.durable == []
-    node.tip.is_at_tip = True
-    await node.shares(request)
-    node.tip.is_at_tip = False
-    assert await waited_s() == CATCH_UP_WAIT_S
 
 
 def test_one_liar_cannot_make_a_node_silent(node: Node, chart: Chart) -> None:
