@@ -102,7 +102,7 @@ class Engine:
         self._replica_events: deque[replica_event.Event] = deque()
         self.view_changes = 0
         self.epoch_began_ms: int | None = None
-        """The monotonic time of the last change of epoch, or None if there was none since the node started."""
+        """The monotonic time at which this node last entered a new epoch, or None if it has not since it started."""
         executor = self.executor = Executor(self.charters, rules, ledger, state)
         self.admission = Admission(founding, executor, Mempool() if mempool is None else mempool)
         self._ending = EpochEndWatcher(self.charters, executor)

@@ -184,9 +184,10 @@ class ShareReleaseHandler:
         return decided is not None and decided.author == session.account
 
     async def wait_for_new_epoch(self) -> None:
-        """If an epoch has just begun, wait until this node is current again. The caller must still check that it is.
+        """Wait until this node is current, but no longer than NEW_EPOCH_WAIT_MS from the start of the epoch.
 
-        All validators then wait for their peers at the same time (P18), so a reader has no other node to turn to.
+        At that start all validators wait for their peers (P18), so a reader has no other node to turn to. The caller
+        must still check that the node is current.
         """
         began_ms = self.engine.epoch_began_ms
         if began_ms is None or self._is_current:
