@@ -34,6 +34,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
 from p2pledger.rules import KNOWN
 from p2pledger.sim.consortium import WALL_START_MS, seeded_key
+from p2pledger.sim.history import History
 from p2pledger.sim.workload import Workload
 
 if TYPE_CHECKING:
@@ -67,9 +68,11 @@ class Clinic(Workload):
         """Every log entry that an honest node has had. No node may ever have a different one in its place."""
         self._judged: dict[tuple[bytes, int], LogLine] = {}
         self._wall_ms: Callable[[], int] = lambda: WALL_START_MS
+        self._history = History()
 
     def begin(self, world: "World") -> None:
         self._wall_ms = lambda: world.wall_ms
+        self._history = world.history
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
         """Return an operation that any member may send: a commitment to some patient's records."""
@@ -249,13 +252,25 @@ class Clinic(Workload):
         assert consent.revoked is None or line.height <= consent.revoked, "F-06: allowed after it was revoked"
         assert line.purpose in COVERED[terms.purposes[0]], f"I-8: {terms.purposes[0]} gave {line.purpose}"
         assert set(line.compartments) <= set(terms.compartments or ()), "F-02: allowed beyond the scope"
-        stored = state.get(state_keys.access(line.access_id))
-        assert stored is not None
-        request = decode(Access, stored, limits.STATE_VALUE_BYTES_MAX).request
-        opening = request.actor_opening
+        opening = self._request_of(line, state).actor_opening
         assert opening is not None and actor_commit(opening) in terms.actor_commits, "F-04: another actor was allowed"
         assert opening.handle == line.actor, "F-04: somebody else's opening"
         self._count_uses(line, terms, state)
+
+    def _request_of(self, line: LogLine, state: "StateView") -> AccessRequest:
+        """Return the request that a log line answers.
+
+        A node can execute several blocks before its state is checked. If a week lies between them, the access has
+        already expired, and only the clients' history still has the request.
+        """
+        stored = state.get(state_keys.access(line.access_id))
+        if stored is not None:
+            return decode(Access, stored, limits.STATE_VALUE_BYTES_MAX).request
+        assert self._wall_ms() >= line.time_ms + KEPT_MS, "I16: an access left the state within a week"
+        sent = [one for request in self._history for one in request.operations if isinstance(one, AccessRequest)]
+        request = next((one for one in sent if one.access_id == line.access_id), None)
+        assert request is not None, "I14: the log shows an access that nobody requested"
+        return request
 
     def _count_uses(self, line: LogLine, terms: ConsentGrant, state: "StateView") -> None:
         if terms.max_uses:

@@ -12,6 +12,7 @@ from tests.attack import Without
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 FOUND = {
+    "access-expires-before-it-is-checked": "the workload demanded an access that a block of the same turn had expired",
     "asked-sooner-than-answered": "who caught up over one link asked sooner than it was answered, and fell behind",
     "commit-of-another-height": "a liar's COMMIT for another height was taken for a vote by the observer",
     "failed-append-is-on-the-disk": "a failed write had arrived: a restarted node has a block nobody saw it append",
