@@ -185,6 +185,8 @@ class DescribedChart:
     """Whether the chain has yet to confirm the patient's enrolment."""
     merged_names: Sequence[ActorOpening] = ()
     """The names on the consent cards of merged identities, which tell whom those have excluded."""
+    is_stale: bool = False
+    """Whether this is an earlier reply, which lacks whatever the patient has decided since."""
 
     @staticmethod
     def of_patient(description: ConsentsDescription) -> "DescribedChart":

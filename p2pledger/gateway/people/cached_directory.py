@@ -67,15 +67,19 @@ class ReplyCache:
         return found
 
     async def ask_chart(self, key: Hashable, ask: Callable[[], Awaitable[DescribedChart]]) -> DescribedChart:
-        """Like `ask`. A cached chart is subject to the consortium's policies that any newer reply has told of."""
+        """Like `ask`. A cached chart is marked as stale, and is subject to the policies in any newer reply."""
+        fresh: DescribedChart | None = None
 
         async def ask_and_note() -> DescribedChart:
-            found = await ask()
-            if found.held is not None and not found.is_waiting:
-                self._outage_rule = found.held.outage_rule
-            return found
+            nonlocal fresh
+            fresh = await ask()
+            if fresh.held is not None and not fresh.is_waiting:
+                self._outage_rule = fresh.held.outage_rule
+            return fresh
 
         chart = await self.ask(key, ask_and_note)
+        if chart is not fresh:
+            chart = replace(chart, is_stale=True)
         if chart.held is None or chart.is_waiting or self._outage_rule in (None, chart.held.outage_rule):
             return chart
         return replace(chart, held=replace(chart.held, outage_rule=self._outage_rule))

@@ -304,4 +304,4 @@ def chart_from_reply(found: DescribedChart, ledger: LedgerClient, custodian: Cus
         binds_every_basis = held.outage_rule is not None or held.has_conditional_restrictions
         policies = ChartPolicies(custodian.check_policies, held.conditional, binds_every_basis)
     chart = Chart.of(ledger.founding.chain, held, found.cards, setting, found.merged_names)
-    return replace(chart, is_waiting=found.is_waiting, policies=policies)
+    return replace(chart, is_waiting=found.is_waiting, policies=policies, is_stale=found.is_stale)

@@ -59,7 +59,7 @@ class Request:
     governed_by: "Chart | None" = None
     """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
     needs_chain: bool = False
-    """Whether the reader is suspended, so that only the chain can allow the request."""
+    """Whether the reader is suspended or the consents are stale, so that only the chain can allow the request."""
 
 
 class NamedByConsents(Value, frozen=True):
@@ -106,6 +106,8 @@ class Chart:
     """Whether the chain has yet to confirm the patient's enrolment."""
     policies: ChartPolicies | None = None
     """None if no policy or condition applies. What policies refuse is known only after `with_policies`."""
+    is_stale: bool = False
+    """Whether the consents come from a cache, so that only the chain can allow a request."""
 
     @staticmethod
     def of(
@@ -288,7 +290,7 @@ class Chart:
         statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
         governed_by = None if self.policies is None else self
         should_allow = bool(trial.places) and self._allows(requester, operation)
-        needs_chain = should_allow and requester.is_suspended
+        needs_chain = should_allow and (requester.is_suspended or self.is_stale)
         return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
 
     def _allows(self, requester: Requester, operation: AccessRequest) -> bool:

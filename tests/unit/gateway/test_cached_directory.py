@@ -69,3 +69,15 @@ async def test_a_policy_also_binds_the_charts_that_were_cached_before_it(autojum
     await trio.sleep(SKIP_SERVICE_S)
     service.state, rule = "well", None
     assert await rule_for(b"bob") is None
+
+
+async def test_cached_consents_are_marked_as_stale(autojump_clock: MockClock) -> None:
+    cache, service = ReplyCache(), FakeService()
+
+    async def describe() -> DescribedChart:
+        await service.say()
+        return DescribedChart(b"ann", (), ())
+
+    assert not (await cache.ask_chart("ann", describe)).is_stale
+    service.state = "gone"
+    assert (await cache.ask_chart("ann", describe)).is_stale
