@@ -146,7 +146,8 @@ def run(
 ) -> None:
     """Run many seeds, and count the situations and the contract calls in them.
 
-    Exits with status 1 if a seed violates an invariant, and saves the first such seed. The layers are:
+    A seed that violates an invariant is reported at once, and the first such seed is saved. The other seeds still run,
+    and the exit status is 1. The layers are:
 
     \b
       engine   everything except sockets, disks and tasks
@@ -181,6 +182,7 @@ def run(
     kind.plan(first)  # Reject invalid options before any worker starts.
     build_workload(kind.workload)
     headlines: set[str] = set()
+    saved: list[int] = []
     with _progress(seeds) as bar:
 
         def advance(tally: Tally) -> None:
@@ -188,6 +190,9 @@ def run(
             for seed, text in tally.failed.items():
                 headline = text.partition("\n")[0]
                 say(f"seed {seed}: {headline if headline in headlines else text}")  # In full only the first time.
+                if kind.layer == "engine" and seed < min(saved, default=seed + 1):
+                    _save_if_it_fails(kind.plans(seed), out)  # A worker returns only the message, not the timeline.
+                    saved.append(seed)
                 headlines.add(headline)
 
         tally = run_many(
@@ -200,8 +205,6 @@ def run(
         )
     _show_tally(session, kind, tally, report)
     if tally.failed:
-        if kind.layer == "engine":  # A worker returns only the message, so run the seed again for its timeline.
-            _save_if_it_fails(kind.plans(min(tally.failed)), out)
         raise click.exceptions.Exit(1)
 
 

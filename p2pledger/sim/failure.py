@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.diagram import render_diagram
+from p2pledger.sim.notation import without_raw_bytes
 from p2pledger.sim.timeline import Timeline
 
 if TYPE_CHECKING:
@@ -70,7 +71,8 @@ class Failure(InvariantBroken):
         ]
         operation = [] if finding.operation is None else [f"operation: {finding.operation}"]
         body = "\n".join([f"where: {', '.join(place)}", *operation, *finding.details])
-        return "\n".join(filter(None, [finding.headline, textwrap.indent(body, "  "), finding.traceback]))
+        parts = [finding.headline, textwrap.indent(body, "  "), finding.traceback]
+        return without_raw_bytes("\n".join(filter(None, parts)))
 
     def add_line(self, line: str) -> None:
         """Append a line to the message."""

@@ -2,6 +2,8 @@
 
 import re
 
+from p2pledger.sim.notation import without_raw_bytes
+
 _FORK = "Honest nodes committed different blocks at the same height"
 _DOUBLE_SIGN = "An honest validator signed two conflicting messages"
 _DIVERGED = "Honest nodes got different results from the same block"
@@ -87,5 +89,5 @@ def meaning_of(message: str) -> str | None:
 
 def in_words(message: str) -> str:
     """Return a message of the checker with a first line that says what it means."""
-    meaning = meaning_of(message)
+    message, meaning = without_raw_bytes(message), meaning_of(message)
     return message if meaning is None else f"{meaning}\n  invariant {message}"

@@ -1,5 +1,7 @@
 """How reports and event logs write a workload's operations, results and changes to the state."""
 
+import ast
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -12,10 +14,26 @@ if TYPE_CHECKING:
 
 TEXT_MAX = 300
 """The number of characters after which an operation or a value is cut off in a report."""
+_HEX_BYTES_MAX = 16
+_BYTE = r"""[ !#-&(-\[\]-~]|\\x[0-9a-f]{2}|\\[\\'tnr]"""
+_BYTES_LITERAL = re.compile(rf"""\bb(?:'(?:{_BYTE}|")*'|"(?:{_BYTE}|')*")""")
+
+
+def without_raw_bytes(text: str) -> str:
+    """Replace each bytes literal that is not readable text, such as an id or a hash, by its first bytes in hex."""
+
+    def in_hex(literal: re.Match[str]) -> str:
+        if "\\x" not in literal[0]:
+            return literal[0]
+        data: bytes = ast.literal_eval(literal[0])
+        return f"0x{data[:_HEX_BYTES_MAX].hex()}{'…' * (len(data) > _HEX_BYTES_MAX)}"
+
+    return _BYTES_LITERAL.sub(in_hex, text)
 
 
 def shortened(text: str, most: int = TEXT_MAX) -> str:
-    """Return the text, cut off with an ellipsis if it has more than `most` characters."""
+    """Return the text without raw bytes, cut off with an ellipsis if it has more than `most` characters."""
+    text = without_raw_bytes(text)
     return text if len(text) <= most else f"{text[: most - 1]}…"
 
 
@@ -45,7 +63,7 @@ class Notation:
 
     def change(self, key: bytes, before: bytes | None, after: bytes | None) -> str | None:
         """Describe a write to the state. Return None if it would mean nothing to the workload's author."""
-        return f"it changed {key!r} from {shortened(repr(before))} to {shortened(repr(after))}"
+        return f"it changed {shortened(repr(key))} from {shortened(repr(before))} to {shortened(repr(after))}"
 
     def circumstances(self, request: "Request", call: "Call", before: "StateView") -> Sequence[str]:
         """Return lines that explain a request's result, given the call and the state with which it ran."""

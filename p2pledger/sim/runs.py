@@ -1,11 +1,14 @@
 """Run many seeds in parallel, in deterministic chunks, so that a long run can be interrupted and resumed."""
 
+import gc
 import hashlib
 import json
+import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor, as_completed
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from pathlib import Path
 from time import process_time
 from typing import Any
@@ -20,8 +23,9 @@ from p2pledger.sim.plan import Plan, draw
 from p2pledger.sim.workload import CallCounts
 
 CHUNK = 25
-SLOW_CHUNK = 2
-"""The number of seeds in a chunk of whole nodes, each of which takes several seconds."""
+"""The number of Twins scenarios in a chunk. Each takes only milliseconds."""
+SLOW_CHUNK = 1
+"""The number of seeds in a chunk on the other layers, so that a failure is reported as soon as it is found."""
 HEALTH_WORKLOADS = ("hospital", "restrictions", "restrictions-upgrade", "upgrade", "restrictions", "clinic", "leases")
 """Unless a workload is named, each seed of the engine layer runs the key-value store, and then the next of these."""
 EDGE_CASES_AFTER = "clinic"
@@ -32,6 +36,8 @@ duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`
 and gateways' outage journals (`gateway`).
 """
 WHOLE_LAYERS = ("node", "gateway")
+_ENTRY = '{"kind": '
+"""How each line of a journal begins."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +141,8 @@ def run_chunk(kind: Kind, seeds: Sequence[int]) -> Tally:
             _run_one(kind, seed, tally)
         except InvariantBroken as broken:
             tally.failed[seed] = in_words(str(broken))
+        if kind.layer in ("engine", *WHOLE_LAYERS):
+            gc.collect()  # Python counts objects and not bytes, so it would let the nodes' state trees pile up.
     tally.cpu_s = process_time() - began
     return tally
 
@@ -202,15 +210,16 @@ def run_many(
     """
     total = Tally()
     done = _finished(journal, kind) if journal else {}
-    todo, size = [], SLOW_CHUNK if kind.layer in WHOLE_LAYERS else CHUNK
-    for first in range(seeds.start, seeds.stop, size):
-        chunk = range(first, min(first + size, seeds.stop))
-        earlier = done.get((chunk.start, chunk.stop))
-        if earlier is None:
-            todo.append(chunk)
+    todo, first = [], seeds.start
+    while first < seeds.stop:
+        earlier = done.get(first)
+        if earlier is None or not 0 < earlier.seeds <= seeds.stop - first:
+            todo.append(range(first, min(first + (CHUNK if kind.layer == "twins" else SLOW_CHUNK), seeds.stop)))
+            first = todo[-1].stop
         else:
             total.add(earlier)
             progress(earlier)
+            first += earlier.seeds
     for chunk, tally in _run_chunks(kind, todo, jobs):
         if journal:
             _append(journal, kind, chunk, tally)
@@ -227,10 +236,16 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
             yield chunk, run_chunk(kind, chunk)
         return
     with ProcessPoolExecutor(jobs) as pool:
-        running: dict[Future[Tally], range] = {pool.submit(run_chunk, kind, chunk): chunk for chunk in chunks}
+        waiting = iter(chunks)
+        running: dict[Future[Tally], range] = {}
         try:
-            for future in as_completed(running):
-                yield running[future], future.result()
+            while True:
+                for chunk in islice(waiting, 2 * jobs - len(running)):
+                    running[pool.submit(run_chunk, kind, chunk)] = chunk
+                if not running:
+                    return
+                for future in wait(running, return_when=FIRST_COMPLETED).done:
+                    yield running.pop(future), future.result()
         finally:
             # without waiting, the executor would be destroyed before it has cancelled
             pool.shutdown(wait=True, cancel_futures=True)
@@ -255,22 +270,24 @@ def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:
         file.write(json.dumps(line) + "\n")
 
 
-def _finished(journal: Path, kind: Kind) -> dict[tuple[int, int], Tally]:
-    """Return the journal's finished chunks of this kind, ignoring a truncated last line."""
+def _finished(journal: Path, kind: Kind) -> dict[int, Tally]:
+    """Return the journal's finished chunks of this kind by their first seeds, and remove a truncated last line."""
     if not journal.exists():
         return {}
-    found: dict[tuple[int, int], Tally] = {}
+    found: dict[int, Tally] = {}
     lines = journal.read_text(encoding="utf-8").splitlines()
     for number, text in enumerate(lines, 1):
         try:
             line = json.loads(text)
             if line["kind"] == kind.name:
-                found[line["first"], line["beyond"]] = _tally(line)
+                found[line["first"]] = _tally(line)
         except (ValueError, KeyError, TypeError) as error:
             if number < len(lines):
                 raise InvalidInput(
                     f"{journal}: line {number} is not a simulator journal entry ({error}); use another journal file"
                 ) from error
+            if _ENTRY.startswith(text[: len(_ENTRY)]):  # The next entry would otherwise continue this line.
+                os.truncate(journal, journal.read_bytes().rindex(text.encode()))
     return found
 
 

@@ -38,11 +38,12 @@ from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.clients import Clients
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.faults import Chance, Faults
+from p2pledger.sim.health_notation import HealthNotation
 from p2pledger.sim.history import History, Request
 from p2pledger.sim.instances import Divergences, fresh_copy
 from p2pledger.sim.network import Network
 from p2pledger.sim.node import SimNode
-from p2pledger.sim.notation import code_name
+from p2pledger.sim.notation import Notation, code_name
 from p2pledger.sim.script import Drop, Instruction, Reconnect, Split
 from p2pledger.sim.script_runner import ScriptRunner
 from p2pledger.sim.steps import Recording, ReplayableRandom
@@ -112,6 +113,8 @@ class World:
         )
         if runs_health(self.workload, self.rules):
             self.observer.watch_health()
+            if type(self.history.notation) is Notation:
+                self.history.notation = HealthNotation()
         self.network = Network(len(everybody), self.faults, self.chance["network"], self.links)
         self.clients = Clients(self.consortium)
         self._asked: set[tuple[int, TransactionId]] = set()

@@ -132,7 +132,7 @@ def test_what_does_not_fail_is_not_shrunk() -> None:
 @pytest.fixture
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Three seeds per chunk instead of 25, so that a few worlds are enough to fill several chunks."""
-    monkeypatch.setattr("p2pledger.sim.runs.CHUNK", 3)
+    monkeypatch.setattr("p2pledger.sim.runs.SLOW_CHUNK", 3)
 
 
 @pytest.mark.usefixtures("small_chunks")
@@ -148,13 +148,16 @@ def test_a_long_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
     resumed = run_many(kind, range(8), journal=journal, progress=lambda tally: ran.append(tally.seeds))
     assert resumed.seeds == 8
     assert (resumed.messages, resumed.traces, resumed.reached) == (whole.messages, whole.traces, whole.reached)
+    written = journal.read_text()
+    assert run_many(kind, range(8), journal=journal).traces == whole.traces
+    assert journal.read_text() == written
 
 
 def test_another_kind_of_run_does_not_use_the_journal(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
     run_many(Kind(4, "calm", None, 2, workload="registers"), range(5), journal=journal)
     assert run_many(Kind(4, "calm", None, 1, workload="registers"), range(5), journal=journal).messages > 0
-    assert len(journal.read_text().splitlines()) == 2
+    assert len(journal.read_text().splitlines()) == 10
 
 
 @pytest.mark.usefixtures("small_chunks")

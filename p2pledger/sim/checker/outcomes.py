@@ -14,6 +14,7 @@ OK, E_NONCE = 0, 5
 """Receipt codes. A transaction that fails with E_NONCE does not consume its nonce."""
 NONCES_AHEAD = 1024
 """How far below and above a sender's highest nonce an unused nonce is still accepted."""
+STATES_REMEMBERED = 4
 CHECKPOINT_TRANSACTIONS = 3_000
 """The number of transactions since the last checkpoint that triggers a new one."""
 
@@ -73,6 +74,8 @@ class Outcomes:
         self.listed_states: dict[int, bytes] = {}
         """The state roots that committed headers list, by height."""
         self._state_roots: dict[int, bytes] = {}
+        self._hashed: dict[bytes, dict[bytes, bytes]] = {}
+        """The latest states by their roots. Comparing another node's state with one is faster than hashing it."""
         self._leaves: dict[int, bytes] = {}
         self.executed: dict[bytes, tuple[int, int]] = {}
         """The position of each transaction that has a receipt: the later one, if the first used no nonce."""
@@ -292,11 +295,13 @@ class Outcomes:
                     f"6, I8: node {life.index} has state root {root.hex()[:8]} at height {height}, but a peer or "
                     f"a header has {other.hex()[:8]}"
                 )
-        if state_root(life.state) != root:
+        if self._hashed.get(root) != life.state and state_root(life.state) != root:
             raise InvariantBroken(
                 f"6, I8: the state of node {life.index} at height {height} does not hash to its reported root "
                 f"{root.hex()[:8]}"
             )
+        if root not in self._hashed:
+            self._hashed = dict([*self._hashed.items(), (root, dict(life.state))][-STATES_REMEMBERED:])
         life.executed = max(life.executed, height)  # the state may have come from state sync (P21)
 
     def _check_leaves(self, life: CheckedNode, height: int, hashes: bytes) -> None:

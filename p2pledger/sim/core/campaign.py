@@ -113,7 +113,8 @@ def run_world(layer: str, make: Callable[[], Core], seed: int, n: int, heights: 
         recovery_ms = _run(core, heights)
     except (AssertionError, P2PLedgerError, LookupError) as error:
         replay = f"p2pledger sim replay {seed} --layer {layer} --nodes {n}"
-        raise InvariantBroken(f"{type(error).__name__}: {error}\nreplay with: {replay}") from error
+        kind = "" if isinstance(error, InvariantBroken) else f"{type(error).__name__}: "
+        raise InvariantBroken(f"{kind}{error}\nreplay with: {replay}") from error
     chain = sha256(b"".join(core.judge.chain.values())).hexdigest()
     return CoreResult(
         seed,
