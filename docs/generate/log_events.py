@@ -25,6 +25,7 @@ _DAEMONS = (
     "portal",
     "medicines",
     "scim",
+    "service",
     "store",
     "api",
 )

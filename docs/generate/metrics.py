@@ -10,6 +10,7 @@ from docs.generate.markdown import one_line, table
 from p2pledger.custodian.daemon import VaultMetrics
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.monitoring.metrics import make_metrics
+from p2pledger.service.jobs import JobBoard
 
 _HEADINGS = ["Metric", "Type", "Labels", "Meaning"]
 
@@ -28,6 +29,8 @@ def page() -> list[str]:
         "## Node",
         "The ops port is `ops.listen`.",
         table(_HEADINGS, _rows(node.registry)),
+        "## Every service",
+        table(_HEADINGS, _rows(JobBoard())),
         "## Vault service",
         "The ops port is `vault.ops_listen`.",
         table(_HEADINGS, vault),

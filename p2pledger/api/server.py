@@ -2,26 +2,26 @@
 
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import structlog
 import trio
-from prometheus_client import CollectorRegistry, Gauge
+from prometheus_client import Gauge
 
-from p2pledger import __version__
 from p2pledger.api.app import api_app
 from p2pledger.api.handlers import Handlers
 from p2pledger.api.tokens import TokenFile
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS, reason
 from p2pledger.health_wire.api import AccountReply, GetAccount
-from p2pledger.http.service import open_service, serve_until_signal
+from p2pledger.http.service import port_config, serve_http
 from p2pledger.node.config import Address
-from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.sdk.journal import CallJournal
 from p2pledger.sdk.session import open_session
 from p2pledger.sdk.target import Target
+from p2pledger.service.runner import OpsPort, Runner, Service
 
 _CHECK_S = 5.0
 _GRACE_S = 20.0
@@ -41,32 +41,31 @@ class ApiSettings:
 
 async def serve_api(target: Target, settings: ApiSettings) -> None:
     """Serve until SIGTERM or SIGINT, and then finish the requests in progress. Raises ConfigError."""
-    tokens, board, registry, stopping = TokenFile(settings.folder), HealthBoard(), CollectorRegistry(), trio.Event()
-    ready = Gauge("p2pledger_api_ready", "1 if the API can serve requests, as /readyz says.", registry=registry)
-    ready.set_function(lambda: board.read()[0].is_ready)
-    with (
-        closing(CallJournal(settings.folder / "calls.db", target.chains, target.journal_days)) as journal,
-        OpsServer(settings.ops_listen, board, registry) as ops,
-    ):
-        service = await open_service(settings.listen, settings.certificate)
-        service.config.graceful_timeout = _GRACE_S
-        async with open_session(target, journal) as session, trio.open_nursery() as watching:
-            watching.start_soon(_watch, session.client, tokens, board)
-            app = api_app(Handlers(session, stopping), tokens, registry)
-            await serve_until_signal(
-                service, app, stopping, lambda url: _log.info("api_started", listen=url, ops=ops.port)
-            )
-            watching.cancel_scope.cancel()
+    await Runner(OpsPort(settings.ops_listen)).run(partial(_serve, target, settings))
 
 
-async def _watch(client: LedgerClient, tokens: TokenFile, board: HealthBoard) -> None:
+async def _serve(target: Target, settings: ApiSettings, service: Service) -> None:
+    runner, tokens = service.runner, TokenFile(settings.folder)
+    port = port_config(str(settings.listen), settings.certificate)
+    port.graceful_timeout = _GRACE_S
+    ready = Gauge("p2pledger_api_ready", "1 if the API can serve requests, as /readyz says.", registry=runner.registry)
+    ready.set_function(lambda: runner.board.read()[0].is_ready)
+    service.readiness = lambda: {name: not trouble for name, trouble in runner.troubles.items()}
+    with closing(CallJournal(settings.folder / "calls.db", target.chains, target.journal_days)) as journal:
+        async with open_session(target, journal) as session, service.tasks() as nursery:
+            nursery.start_soon(_watch, session.client, tokens, runner)
+            url = await serve_http(service, api_app(Handlers(session, service.stopping), tokens, runner.registry), port)
+            _log.info("api_started", listen=url, ops=runner.ports["ops"])
+            await service.until_stopped()
+
+
+async def _watch(client: LedgerClient, tokens: TokenFile, runner: Runner) -> None:
     while True:
         troubles = {"tokens": _token_trouble(tokens), "ledger": "no node answers in time"}
         with trio.move_on_after(4 * _CHECK_S):
             troubles["ledger"] = await _ledger_trouble(client)
-        checks = {name: not trouble for name, trouble in troubles.items()}
-        board.post(HealthFacts(checks, {"version": __version__}, [*filter(None, troubles.values())]))
-        await trio.sleep(_CHECK_S if all(checks.values()) else 1.0)
+        runner.troubles.update(troubles)
+        await trio.sleep(1.0 if any(troubles.values()) else _CHECK_S)
 
 
 def _token_trouble(tokens: TokenFile) -> str:

@@ -8,7 +8,6 @@ import json
 import math
 import os
 import re
-import signal
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, replace
@@ -18,7 +17,6 @@ from pathlib import Path
 
 import structlog
 import trio
-from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -51,9 +49,7 @@ from p2pledger.node.config import UNLISTED, Address
 from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
-from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
 from p2pledger.node.process import connections_that_fit
-from p2pledger.node.systemd import run_watchdog, tell
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
@@ -64,6 +60,7 @@ from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.records.vault_service import RecordService
 from p2pledger.records.withheld import WithheldFile
+from p2pledger.service.runner import OpsPort, Runner, Serve, Service
 from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.home_lock import exclusive_lock, holder_of
 from p2pledger.store.errors import StoreUnreachable
@@ -80,7 +77,7 @@ from p2pledger.vault.volumes import mark_volumes, open_store
 from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
-POST_EVERY_S = 0.5
+_BOOK_EVERY_S = 0.5
 ALARMS_MAX = 256
 _OTHER_FILES = 128
 """File descriptors reserved for unauthenticated connections, outgoing connections and record files."""
@@ -290,48 +287,43 @@ class VaultProcess:
             gateways,
             settings_for(sessions_max),
         )
-        self.board = HealthBoard()
+        self._book_changed_ns = 0
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled, reporting the bound ports through `task_status`. Raises ConfigError or StoreError."""
+        """Serve inside another program until cancelled, and report the bound ports through `task_status`."""
+        await Runner(OpsPort(self._instance.ops_listen), signals=()).run(self.serve, task_status=task_status)
+
+    async def serve(self, service: Service) -> None:
+        """Open the vault's port and run its jobs. Raises ConfigError or StoreError."""
         copies = self.home.layout.vault_copies  # These stores are opened only when their custodian calls.
         mark_volumes(copies, *(copies / owner.hex() for owner in set(self.members.values())))
-        registry = CollectorRegistry()
-        service, facts, restores = self.service, self._upkeep.facts, self._restores
-        registry.register(
-            VaultMetrics(service.counters, lambda: len(service.sessions), facts, lambda: restores.is_held)
+        port, listen, ports = self.service, self._instance.listen, service.runner.ports
+        service.runner.registry.register(
+            VaultMetrics(port.counters, lambda: len(port.sessions), self._upkeep.facts, lambda: self._restores.is_held)
         )
-        listen = self._instance.listen
-        with OpsServer(self._instance.ops_listen, self.board, registry, self.home.config.ops.allow_remote) as ops:
-            async with trio.open_nursery() as nursery:
-                try:
-                    port: int = await nursery.start(self.service.serve, listen.host, listen.port)
-                except OSError as error:
-                    raise ConfigError(
-                        f"vault.listen = {str(listen)!r} cannot be listened on: {error.strerror or error}"
-                    ) from error
-                nursery.start_soon(self._index.run)
-                nursery.start_soon(self._erasures.run)
-                nursery.start_soon(self._restores.run)
-                nursery.start_soon(self._raise_alarms)
-                nursery.start_soon(self._follow_members)
-                nursery.start_soon(self._follow_address_book)
-                nursery.start_soon(self._upkeep.run)
-                nursery.start_soon(self._dispatcher.identities.prepare)
-                nursery.start_soon(self._dispatcher.record_ids.follow_always)
-                for name, tasks in self._single_jobs().items():
-                    nursery.start_soon(self._tables.locks.run_single, name, partial(_run_all, tasks))
-                ports = {"vault": port, "ops": ops.port}
-                _replace(
-                    instance_file(self.home.layout.vault_ports, self._instance.name), {**ports, "pid": os.getpid()}
-                )
-                log.info("vault_started", version=__version__, **ports)
-                nursery.start_soon(run_watchdog)
-                task_status.started(ports)
-                ready_s = trio.current_time() + RECHECK_S_MAX
-                while True:
-                    self.board.post(HealthFacts(self._readiness(ready_s), {"version": __version__}))
-                    await trio.sleep(POST_EVERY_S)
+        service.readiness = partial(self._readiness, trio.current_time() + RECHECK_S_MAX)
+        async with service.tasks() as nursery:
+            try:
+                ports["vault"] = await nursery.start(port.serve, listen.host, listen.port)
+            except OSError as error:
+                raise ConfigError(
+                    f"vault.listen = {str(listen)!r} cannot be listened on: {error.strerror or error}"
+                ) from error
+            nursery.start_soon(self._index.run)
+            nursery.start_soon(self._erasures.run)
+            nursery.start_soon(self._restores.run)
+            nursery.start_soon(self._raise_alarms)
+            service.every("members", MEMBERS_EVERY_S, self._follow_members)
+            service.every("address book", _BOOK_EVERY_S, self._follow_address_book)
+            nursery.start_soon(self._upkeep.run)
+            nursery.start_soon(self._dispatcher.identities.prepare)
+            nursery.start_soon(self._dispatcher.record_ids.follow_always)
+            for name, tasks in self._single_jobs().items():
+                nursery.start_soon(self._tables.locks.run_single, name, partial(_run_all, tasks))
+            _replace(instance_file(self.home.layout.vault_ports, self._instance.name), {**ports, "pid": os.getpid()})
+            log.info("vault_started", version=__version__, **ports)
+            await service.until_stopped()
+            log.info("vault_stopping", signal=service.runner.signal)
 
     def _readiness(self, ready_s: float) -> dict[str, bool]:
         """Return the checks for `/readyz`. The comparisons at the start delay readiness until `ready_s` at most."""
@@ -362,22 +354,17 @@ class VaultProcess:
         return {name: tasks for name, tasks in jobs.items() if tasks}
 
     async def _follow_members(self) -> None:
-        while True:
-            await trio.sleep(MEMBERS_EVERY_S)
-            await self._node.refresh_members()
-            await self._node.refresh_address_book()
-            self.reload_members()
+        await self._node.refresh_members()
+        await self._node.refresh_address_book()
+        self.reload_members()
 
     async def _follow_address_book(self) -> None:
         """Notice quickly when the node in this home has learnt that a member has moved."""
-        known = None
-        while True:
-            await trio.sleep(POST_EVERY_S)
-            with suppress(OSError):  # There is no such file before the first change.
-                changed = self.home.layout.address_book.stat().st_mtime_ns
-                if changed != known:
-                    known = changed
-                    self.reload_members()
+        with suppress(OSError):  # There is no such file before the first change.
+            changed_ns = self.home.layout.address_book.stat().st_mtime_ns
+            if changed_ns != self._book_changed_ns:
+                self._book_changed_ns = changed_ns
+                self.reload_members()
 
     def reload_members(self) -> None:
         """Reload the members' keys and addresses from the caches in the home directory."""
@@ -562,22 +549,24 @@ def _replace(path: Path, document: Mapping[str, int]) -> None:
     temporary.replace(path)
 
 
-async def serve_vault(home: Home, vault: Vault, node: OwnNode, instance: ServiceInstance | None = None) -> None:
-    """Run the vault service until SIGTERM or SIGINT.
+async def serve_vault(
+    home: Home,
+    vault: Vault,
+    node: OwnNode,
+    instance: ServiceInstance | None = None,
+    further: Mapping[str, Serve] | None = None,
+) -> None:
+    """Run the vault service, and the `further` services that share its process, until SIGTERM or SIGINT.
 
     Several services can run on one home directory, each as another instance. Raises ConfigError or StoreError.
     """
     instance = instance or ServiceInstance.first(home)
     why = "this vault service is running already; to start a second one, use --instance, --listen and --ops-listen"
-    with (
-        exclusive_lock(instance_file(home.layout.vault_lock, instance.name), why),
-        trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals,
-    ):
-        async with node.reached(), trio.open_nursery() as nursery:
+
+    async def serve(service: Service) -> None:
+        async with node.reached():
             await node.refresh_members()
-            await nursery.start(VaultProcess(home, vault, node, instance).run)
-            async for number in signals:
-                log.info("vault_stopping", signal=int(number))
-                tell("STOPPING=1")
-                nursery.cancel_scope.cancel()
-                return
+            await VaultProcess(home, vault, node, instance).serve(service)
+
+    with exclusive_lock(instance_file(home.layout.vault_lock, instance.name), why):
+        await Runner(OpsPort(instance.ops_listen, home.config.ops.allow_remote)).run(serve, further)

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 import structlog
 import trio
 
-from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.records.batch_index import BatchIndex, Progress
+from p2pledger.service.jobs import repeat
 
 FOLLOW_EVERY_S = 5.0
 LIST_EVERY_S = (60.0, 3600.0)
@@ -35,17 +35,16 @@ class IndexKeeper:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        failure = ""
-        while True:
+
+        async def attempt() -> None:
             try:
                 await self.take_turn()
-                failure = ""
-            except P2PLedgerError as error:
-                if failure != type(error).__name__:
-                    log.warning("vault_index_not_updated", reason=str(error))
-                failure = type(error).__name__
-            self.has_tried = True
-            await trio.sleep(FOLLOW_EVERY_S)
+            finally:
+                self.has_tried = True
+
+        await repeat(
+            "vault index", FOLLOW_EVERY_S, attempt, lambda why: log.warning("vault_index_not_updated", reason=why)
+        )
 
     async def take_turn(self) -> None:
         """Do what is due now. Raises like `BatchIndex`."""

@@ -34,6 +34,7 @@ from p2pledger.node.home.last_backup import LastBackup, key_hashes, note_backup
 from p2pledger.node.maintenance.resync import Progress
 from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 from p2pledger.records.vault import Vault
+from p2pledger.service import register
 from p2pledger.storage.environment import sync
 from p2pledger.storage.files import make_folder
 from p2pledger.storage.home_lock import exclusive_lock
@@ -49,7 +50,13 @@ from p2pledger.vault.volumes import missing_volume
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
-_NOT_FROM_GATEWAYS = ("exports", "*.db-locks", "*.partial", *(f"*.db{suffix}" for suffix in SIDE_FILES))
+_NOT_FROM_GATEWAYS = (
+    "exports",
+    "*.db-locks",
+    "*.partial",
+    register.PATTERN,
+    *(f"*.db{suffix}" for suffix in SIDE_FILES),
+)
 """Bulk exports hold records, which an erasure could not reach in a backup. The other files are temporary."""
 
 

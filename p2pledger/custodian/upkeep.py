@@ -23,7 +23,7 @@ from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.staff_file import staff_files
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
 from p2pledger.node.home.home import Home
-from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnreachable
 from p2pledger.vault.bucket import BucketStore
 
@@ -107,19 +107,13 @@ class Upkeep:
 
 
 async def _repeat(task: str, work: Callable[[], Awaitable[object]], *, until_done: bool = False) -> None:
-    """Repeat some work, and log each kind of failure once. `CopyKeeper` logs outages of the database."""
-    failure = ""
-    while True:
-        try:
-            with suppress(StoreUnreachable):
-                await work()
-                if until_done:
-                    return
-                failure = ""
-        except ConfigError:
-            raise
-        except P2PLedgerError as error:
-            if failure != type(error).__name__:
-                log.error("upkeep_failed", task=task, reason=str(error))
-            failure = type(error).__name__
-        await trio.sleep(EVERY_S)
+    """Repeat some work. An outage of the database is not its failure: `CopyKeeper` reports that."""
+
+    async def attempt() -> None:
+        with suppress(StoreUnreachable):
+            await work()
+            if until_done:
+                scope.cancel()
+
+    with trio.CancelScope() as scope:
+        await repeat(task, EVERY_S, attempt, lambda reason: log.error("upkeep_failed", task=task, reason=reason))

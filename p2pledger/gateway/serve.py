@@ -25,12 +25,14 @@ from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
 from p2pledger.http.memory import MemoryBudget, MemoryLimit
-from p2pledger.http.server import listen, serve_at, serve_on
+from p2pledger.http.server import serve_at
+from p2pledger.http.service import port_config, serve_http
 from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.moved import names_of
 from p2pledger.network.tracing import start_tracing
-from p2pledger.node.systemd import run_watchdog
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.service.register import Listing, listed
+from p2pledger.service.runner import STOP_SIGNALS, Runner, Service
 
 _log = structlog.get_logger()
 _STOP_S = 10
@@ -39,19 +41,23 @@ _STOP_S = 10
 async def run_process(setup: GatewaySetup, workers: Workers | None) -> None:
     """Run one worker process of `gateway start`, with tracing."""
     start_tracing("gateway")
-    await run(setup, workers=workers)
+    runner = Runner(signals=() if setup.worker else STOP_SIGNALS)
+    await runner.run(partial(_serve, setup, workers, trio.TASK_STATUS_IGNORED))
 
 
-async def run(
-    setup: GatewaySetup,
-    task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
-    *,
-    workers: Workers | None = None,
+async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
+    """Serve inside another program, until SIGTERM. `task_status` gets the FHIR interface's URLs."""
+    await Runner(signals=[signal.SIGTERM]).run(partial(_serve, setup, None, task_status))
+
+
+async def _serve(
+    setup: GatewaySetup, workers: Workers | None, started: trio.TaskStatus[list[str]], service: Service
 ) -> None:
-    """Serve until SIGTERM, and then finish the requests in progress. `task_status` gets the FHIR interface's URLs."""
-    config, stopping = setup.config, trio.Event()
+    """Serve as one worker. The ops port is the gateway's own, because it asks all workers."""
+    config, stopping = setup.config, service.stopping
     port = public_port(setup.folder, config)
-    async with open_gateway(setup) as running, trio.open_nursery() as nursery:
+    async with open_gateway(setup) as running, service.tasks() as nursery:
+        running.registry.register(service.runner.jobs)
         if not setup.worker:
             await nursery.start(_run_folder_jobs, setup, running)
         if running.store.is_shared:  # A file cannot speak for the gateways on other machines, so lanes stay random.
@@ -65,28 +71,23 @@ async def run(
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
         if not setup.worker:
-            await nursery.start(serve_at, ops, _server_config(config.ops_listen))
-            await nursery.start(_stop_at_sigterm, stopping)
+            await nursery.start(serve_at, ops, port_config(config.ops_listen))
         if workers is not None:
             workers.watch(nursery, stopping)
             nursery.start_soon(workers.forwarding.serve, app.budget)
             await workers.barrier()
-        async with trio.open_nursery() as open_port:
-            listeners = await listen(port) if workers is None else workers.listeners
-            task_status.started(await open_port.start(serve_on, listeners, app, port, stopping))
+            nursery.start_soon(_stop_other_workers, workers, stopping)
+        started.started([await serve_http(service, app, port, () if workers is None else workers.listeners)])
+        listing = Listing("gateway", config.listen, bool(config.certificate), config.base, config.ops_listen)
+        with listed(service, None if setup.worker else setup.folder, listing):
             _log.info("gateway_started", listen=config.listen, mode=config.mode)
-            if not setup.worker:
-                nursery.start_soon(run_watchdog)
-            await stopping.wait()
-            if workers is not None:
-                await workers.stop_all()
+            await service.until_stopped()
         if workers is None:
             await _finish(running, config)
         else:
             await workers.barrier()  # Until every port has drained, the others may still hand requests to this worker.
             await workers.run_one_at_a_time(partial(_finish, running, config))
         _log.info("gateway_stopped", waiting=await running.journal.shown_if_known())
-        nursery.cancel_scope.cancel()
 
 
 async def _run_folder_jobs(setup: GatewaySetup, running: RunningGateway, task_status: trio.TaskStatus[None]) -> None:
@@ -99,11 +100,9 @@ async def _run_folder_jobs(setup: GatewaySetup, running: RunningGateway, task_st
         nursery.start_soon(running.exports.clean_always)
 
 
-async def _stop_at_sigterm(stopping: trio.Event, task_status: trio.TaskStatus[None]) -> None:
-    with trio.open_signal_receiver(signal.SIGTERM) as signals:
-        task_status.started()
-        await anext(signals)
-    stopping.set()
+async def _stop_other_workers(workers: Workers, stopping: trio.Event) -> None:
+    await stopping.wait()
+    await workers.stop_all()
 
 
 async def _finish(running: RunningGateway, config: GatewayConfig) -> None:
@@ -126,17 +125,15 @@ async def run_patient_gateway(own: PatientGatewaySetup, port: int, started: Call
         raise ConfigError(
             f"port {port} of this machine cannot be used: {error.strerror}; choose another --port"
         ) from error
-    async with listener:
-        port = listener.socket.getsockname()[1]
-    config, base = ServerConfig(), f"http://127.0.0.1:{port}"
-    config.bind, config.accesslog, config.errorlog = [f"127.0.0.1:{port}"], None, None
-    async with open_patient_gateway(own, base) as app, trio.open_nursery() as nursery:
-        await nursery.start(serve_at, app, config)
-        started([base + one.path for one in own.custodians])
-        with trio.open_signal_receiver(signal.SIGTERM) as signals:
-            async for _ in signals:
-                break
-        nursery.cancel_scope.cancel()
+    address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
+
+    async def serve(service: Service) -> None:
+        async with listener, open_patient_gateway(own, f"http://{address}") as app, service.tasks():
+            base = await serve_http(service, app, port_config(address), [listener])
+            started([base + one.path for one in own.custodians])
+            await service.until_stopped()
+
+    await Runner().run(serve)
 
 
 def public_app(setup: GatewaySetup, running: RunningGateway, workers: Workers | None = None) -> MemoryLimit:
@@ -156,7 +153,8 @@ def public_app(setup: GatewaySetup, running: RunningGateway, workers: Workers | 
 
 def public_port(folder: Path, settings: GatewayConfig) -> ServerConfig:
     """Return the settings of the FHIR interface's port. Raise ConfigError if its certificate cannot be loaded."""
-    config = _server_config(settings.listen)
+    config = port_config(settings.listen)
+    config.graceful_timeout = _STOP_S
     if settings.certificate:
         config.certfile = _locate(folder, settings.certificate)
         config.keyfile = _locate(folder, settings.certificate_key or settings.certificate)
@@ -173,16 +171,6 @@ def public_port(folder: Path, settings: GatewayConfig) -> ServerConfig:
 def _locate(folder: Path, name: str) -> str:
     """Find a file in the gateway's folder, or else in the working directory, where earlier releases looked."""
     return name if Path(name).exists() and not (folder / name).exists() else str(folder / name)
-
-
-def _server_config(listen: str) -> ServerConfig:
-    """Return the HTTP server's settings. The access log is off, because URLs identify patients."""
-    config = ServerConfig()
-    config.bind = [listen]
-    config.accesslog = config.errorlog = None
-    config.include_server_header = False
-    config.graceful_timeout = _STOP_S
-    return config
 
 
 __getattr__ = names_of(__name__)

@@ -27,6 +27,12 @@ def _combined(parts: Sequence[Metric]) -> Metric:
     for sample in (sample for part in parts for sample in part.samples):
         series.setdefault((sample.name, frozenset(sample.labels.items())), []).append(sample.value)
     for (name, labels), values in series.items():
-        value = min(values) if name.endswith("_created") else max(values) if name.endswith("_degraded") else sum(values)
+        value = (
+            min(values)
+            if name.endswith(("_created", "_success_timestamp_seconds"))
+            else max(values)
+            if name.endswith(("_degraded", "_failing_seconds"))
+            else sum(values)
+        )
         whole.add_sample(name, dict(labels), value)
     return whole

@@ -26,6 +26,8 @@ STALL_S, PIECE_BYTES = 20.0, 64 * 1024
 """A client must accept this many bytes of its response within this time, or it is disconnected."""
 BODY_WAIT_S = 1.0
 """How long an early response waits for the request's body. Without the whole body, the connection cannot be reused."""
+SHORT_IDLE_S = 5.0
+"""How long a connection may be idle before its first request, or while the port has many connections."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError)
 _log = structlog.get_logger()
 
@@ -33,7 +35,10 @@ _log = structlog.get_logger()
 class Connection:
     """One client's connection. It is also the task group in which anycorn starts the application."""
 
-    def __init__(self, stream: trio.abc.Stream, config: Any, context: Any, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, stream: trio.abc.Stream, config: Any, context: Any, nursery: trio.Nursery, is_crowded: Callable[[], bool]
+    ) -> None:
+        self._is_crowded, self._has_served = is_crowded, False
         self._stream, self._config, self._context, self._nursery = stream, config, context, nursery
         self._reading, self._sending = trio.CancelScope(), trio.StrictFIFOLock()
         self._is_corked, self._unsent = False, b""
@@ -61,6 +66,8 @@ class Connection:
 
     def _start_idling(self) -> None:
         wait_s = 0 if self._context.terminated.is_set() else self._config.keep_alive_timeout
+        if not self._has_served or self._is_crowded():
+            wait_s = min(wait_s, SHORT_IDLE_S)
         self._reading.deadline = trio.current_time() + wait_s
 
     async def _perform(self, event: object) -> None:
@@ -72,7 +79,7 @@ class Connection:
             case Updated(idle=True):
                 self._start_idling()
             case Updated():
-                self._reading.deadline = inf
+                self._reading.deadline, self._has_served = inf, True
             case SendFile():
                 async for chunk in read_file_chunks(event.file, event.offset, event.count):
                     await self._send(chunk)

@@ -1,4 +1,4 @@
-"""The health checks of a service whose state is in a store, for a load balancer or a supervisor."""
+"""The health checks of a service on its ordinary port, for a load balancer."""
 
 from contextlib import suppress
 
@@ -14,8 +14,8 @@ _WAIT_S = 5.0
 _NO_STORE = {"cache-control": "no-store"}
 
 
-def health_routes(store: Store) -> list[Route]:
-    """Return /livez, which says that the process answers, and /readyz, which says that its database does too.
+def health_routes(store: Store | None = None) -> list[Route]:
+    """Return /livez, which says that the process answers, and /readyz, which says that any database does too.
 
     They need no credentials, so they give no reason, and take at most one of the store's connections.
     """
@@ -26,7 +26,8 @@ def health_routes(store: Store) -> list[Route]:
 
     async def ready(request: Request) -> Response:
         with trio.move_on_after(_WAIT_S), suppress(StoreError):
-            await trio.to_thread.run_sync(store.check, limiter=limiter, abandon_on_cancel=True)
+            if store is not None:
+                await trio.to_thread.run_sync(store.check, limiter=limiter, abandon_on_cancel=True)
             return await live(request)
         return PlainTextResponse("the database cannot be used; run 'p2pledger doctor'\n", 503, _NO_STORE)
 

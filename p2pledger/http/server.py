@@ -6,6 +6,7 @@ ever.
 
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import structlog
@@ -15,10 +16,11 @@ from anycorn.worker_context import WorkerContext
 from p2pledger.http.connection import Connection
 from p2pledger.network.streams import FastTlsStream, TcpStream
 from p2pledger.node.config import Address
+from p2pledger.service.certificates import RenewableTls
 
 _log = structlog.get_logger()
 CONNECTIONS_MAX = 1_000
-"""The most connections that are served at once. Others wait for a free slot; idle ones end within seconds."""
+"""The most connections that are served at once. Others wait for a free slot; at most half can idle for long."""
 
 
 async def serve_at(
@@ -46,15 +48,14 @@ async def serve_on(
 
     After `until` it takes no more connections, and ends when all requests are answered, or `graceful_timeout` is over.
     """
-    context, tls, slots = WorkerContext(None), config.create_ssl_context(), trio.Semaphore(CONNECTIONS_MAX)
-    served = set[Connection]()
+    context, slots, served = WorkerContext(None), trio.Semaphore(CONNECTIONS_MAX), set[Connection]()
+    tls = RenewableTls(config.create_ssl_context, [Path(file) for file in (config.certfile, config.keyfile) if file])
 
     async def one(tcp: trio.SocketStream) -> None:
         try:
             async with slots, trio.open_nursery() as requests:
-                connection = Connection(
-                    await _open_stream(tcp, tls, config.ssl_handshake_timeout), config, context, requests
-                )
+                stream = await _open_stream(tcp, tls.current(), config.ssl_handshake_timeout)
+                connection = Connection(stream, config, context, requests, lambda: len(served) > CONNECTIONS_MAX // 2)
                 served.add(connection)
                 try:
                     await connection.serve(app, tcp.socket.getpeername()[:2], tcp.socket.getsockname()[:2])
@@ -67,7 +68,7 @@ async def serve_on(
         async with trio.open_nursery() as listening:
             serve = partial(trio.serve_listeners, one, list(listeners), handler_nursery=connections)
             await listening.start(serve)
-            task_status.started([_url(listener.socket, is_tls=tls is not None) for listener in listeners])
+            task_status.started([_url(listener.socket, is_tls=config.ssl_enabled) for listener in listeners])
             await (trio.Event() if until is None else until).wait()
             listening.cancel_scope.cancel()
         await context.terminated.set()

@@ -1,57 +1,42 @@
-"""Run an HTTP application as a service: with optional TLS, systemd's watchdog, and a graceful stop on a signal."""
+"""Give a service (`service/runner.py`) an HTTP port, which finishes its requests when the service stops."""
 
-import signal
-import ssl
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import trio
 from anycorn.config import Config as ServerConfig
 from starlette.types import ASGIApp
 
 from p2pledger.http.server import listen, serve_on
-from p2pledger.node.config import Address
-from p2pledger.node.systemd import run_watchdog, tell
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.runner import Service
+
+KEEP_ALIVE_S = 75.0
+"""Longer than load balancers usually keep an idle connection, so that none sends a request into one that we close."""
 
 
-@dataclass(frozen=True, slots=True)
-class Service:
-    """An open port, and anycorn's settings for it."""
-
-    listeners: list[trio.SocketListener]
-    config: Any
-
-
-async def open_service(address: Address, certificate: Path | None) -> Service:
-    """Check the certificate, and listen. Raises ConfigError."""
+def port_config(address: str, certificate: Path | None = None) -> ServerConfig:
+    """Return a port's settings. There is no access log, because URLs identify patients. Raises ConfigError."""
     config = ServerConfig()
-    config.bind, config.accesslog, config.errorlog, config.include_server_header = [str(address)], None, None, False
+    config.bind, config.accesslog, config.errorlog, config.include_server_header = [address], None, None, False
+    config.keep_alive_timeout = KEEP_ALIVE_S
     if certificate is not None:
         config.certfile = config.keyfile = str(certificate)
     try:
         config.create_ssl_context()
-    except (OSError, ssl.SSLError) as error:
-        raise ConfigError(f"{certificate} is not a PEM file with a certificate and its key: {error}") from error
-    try:
-        return Service(await listen(config), config)
     except OSError as error:
-        raise ConfigError(f"cannot listen on {address}: {error.strerror or error}") from error
+        raise ConfigError(f"{certificate} is not a PEM file with a certificate and its key: {error}") from error
+    return config
 
 
-async def serve_until_signal(
-    service: Service, app: ASGIApp, stopping: trio.Event, started: Callable[[str], object]
-) -> None:
-    """Serve until SIGTERM or SIGINT, then set `stopping` and finish open requests. `started` gets the URL."""
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async with trio.open_nursery() as watching:
-            watching.start_soon(run_watchdog)
-            async with trio.open_nursery() as serving:
-                urls = await serving.start(serve_on, service.listeners, app, service.config, stopping)
-                started(urls[0])
-                await anext(signals)
-                tell("STOPPING=1")
-                stopping.set()
-            watching.cancel_scope.cancel()
+async def serve_http(
+    service: Service, app: ASGIApp, config: ServerConfig, listeners: Sequence[trio.SocketListener] = ()
+) -> str:
+    """Serve an application at the address in `config`, or on open `listeners`. Return its URL, or raise ConfigError."""
+    try:
+        listeners = listeners or await listen(config)
+    except OSError as error:
+        raise ConfigError(f"cannot listen on {config.bind[0]}: {error.strerror or error}") from error
+    urls: list[str] = await service.start_listener(partial(serve_on, listeners, app, config, service.stopping))
+    return urls[0]

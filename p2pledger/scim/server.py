@@ -17,10 +17,11 @@ from starlette.routing import Route
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.http.health import health_routes
-from p2pledger.http.service import open_service, serve_until_signal
+from p2pledger.http.service import port_config, serve_http
 from p2pledger.node.config import Address
 from p2pledger.primitives.errors import StoreError, Unavailable
 from p2pledger.scim.endpoints import ScimEndpoints, error_response, unavailable_response
+from p2pledger.service.runner import Service
 
 BODY_BYTES_MAX = 16 * 1024 * 1024
 """Enough for a group with 100,000 members."""
@@ -72,7 +73,8 @@ async def _read_body(request: Request) -> bytes | ScimResponse:
     return error_response(HTTPStatus.REQUEST_TIMEOUT, "The body of the request did not arrive.")
 
 
-async def serve_scim(app: Starlette, address: Address, certificate: Path | None) -> None:
-    """Serve until SIGTERM or SIGINT, and then finish the requests in progress. Raises ConfigError."""
-    service = await open_service(address, certificate)
-    await serve_until_signal(service, app, trio.Event(), lambda url: log.info("scim_started", listen=url))
+async def serve_scim(app: Starlette, address: Address, certificate: Path | None, service: Service) -> None:
+    """Run the SCIM server. Raises ConfigError."""
+    async with service.tasks():
+        log.info("scim_started", listen=await serve_http(service, app, port_config(str(address), certificate)))
+        await service.until_stopped()

@@ -26,6 +26,7 @@ from p2pledger.engine import empty_blocks, retention
 from p2pledger.node import node
 from p2pledger.node.monitoring import line_copies
 from p2pledger.primitives import limits
+from p2pledger.service import runner
 from p2pledger.threshold import dkg
 
 PATIENCE_S = 120
@@ -55,7 +56,7 @@ def set_timers():
     """Change the timers that no setting reaches, in this process and its forks: shorter waits, and less idle work."""
     dkg.begin = partial(dkg.begin, phase_ms=PHASE_MS)
     empty_blocks.EVERY_MS = 10
-    node.POST_EVERY_S = daemon.POST_EVERY_S = 1.0
+    node.POST_EVERY_S = runner.POST_EVERY_S = daemon._BOOK_EVERY_S = 1.0
     line_copies.ASK_EVERY_S = 3.0
 
 

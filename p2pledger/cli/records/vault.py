@@ -63,12 +63,10 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
 
     from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
     from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.node.process import become_daemon
+    from p2pledger.service.runner import prepare_process
 
-    become_daemon()
     home, wallet = connection.home(), connection.organisation()
-    configure_logs(home.config.node.log_level, home.config.node.log_format)
+    prepare_process(home.config.node.log_level, home.config.node.log_format)
     node = OwnNode(home, lambda: own_node(home), wallet.account)
     ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
     trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen))

@@ -89,9 +89,8 @@ def serve(
     from p2pledger.api.server import ApiSettings, serve_api
     from p2pledger.api.tokens import TokenFile
     from p2pledger.node.config import Address
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.node.process import become_daemon
     from p2pledger.sdk.target import Target
+    from p2pledger.service.runner import prepare_process
 
     folder = _folder(connection.session, folder)
     settings = ApiSettings(folder, Address.parse(listen), Address.parse(ops_listen), certificate)
@@ -106,8 +105,7 @@ def serve(
     )
     if connection.wallet_file is None:
         say("warning: the API holds the organisation's own key, which also votes; give it a service's --wallet instead")
-    become_daemon()
-    configure_logs("info", "json")
+    prepare_process()
     trio.run(serve_api, target, settings)
 
 

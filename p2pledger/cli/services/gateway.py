@@ -222,8 +222,7 @@ def start(
     """
     from p2pledger.gateway.serve import run_process
     from p2pledger.gateway.workers import run_workers
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.node.process import become_daemon
+    from p2pledger.service.runner import prepare_process
 
     if folder is None:
         if overrides:
@@ -231,8 +230,7 @@ def start(
         _start_own(connection, vaults, port)
         return
     setup = load_gateway_setup(connection.session, folder, overrides)
-    become_daemon()
-    configure_logs(setup.config.log_level, setup.config.log_format)
+    prepare_process(setup.config.log_level, setup.config.log_format)
     gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
     gc.set_threshold(10_000)  # Parsed records are many small containers without cycles.
     run_workers(setup, run_process)

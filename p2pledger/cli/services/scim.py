@@ -1,5 +1,6 @@
 """`p2pledger provisioning`: let the identity provider push its users and groups."""
 
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -66,9 +67,8 @@ def serve(connection: Connection, listen: str, base: str | None, certificate: Pa
 
     from p2pledger.custodian.service.staff_pushed import has_token
     from p2pledger.node.config import Address
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.node.process import become_daemon
     from p2pledger.scim.server import scim_app, serve_scim
+    from p2pledger.service.runner import Runner, prepare_process
 
     address, tables = Address.parse(listen), _tables(connection)
     if not (address.is_loopback or certificate or proxied):
@@ -80,10 +80,9 @@ def serve(connection: Connection, listen: str, base: str | None, certificate: Pa
         raise ConfigError(f"--base {base!r} is not a URL like https://scim.city.example/scim/v2")
     if not has_token(tables):
         raise ConfigError("the provider has no token yet; run 'p2pledger provisioning token' first")
-    become_daemon()
     settings = connection.home().config.node
-    configure_logs(settings.log_level, settings.log_format)
-    trio.run(serve_scim, scim_app(tables, base), address, certificate)
+    prepare_process(settings.log_level, settings.log_format)
+    trio.run(Runner().run, partial(serve_scim, scim_app(tables, base), address, certificate))
 
 
 @provisioning.command("reset")

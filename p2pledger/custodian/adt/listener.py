@@ -12,6 +12,7 @@ from p2pledger.custodian.adt.mllp import Frame, FrameReader, framed
 from p2pledger.custodian.adt.settings import load_guards
 from p2pledger.node.config import Address, AdtSection
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.service.certificates import RenewableTls
 
 CONNECTIONS_MAX = 32
 """How many connections may wait for a message. An interface engine keeps one for each feed."""
@@ -29,6 +30,8 @@ class Listener:
         """Check the settings and load the certificates. Raises ConfigError."""
         self._settings, self._answer = settings, answer
         self._guards = load_guards(settings, home)
+        files = [home / name for name in (settings.certificate, settings.client_ca) if name]
+        self._tls = RenewableTls(lambda: load_guards(settings, home).tls, files)
         self._connections = 0
         self._waiting: dict[trio.CancelScope, None] = {}
         """The connections that wait for a message, from the one that has waited longest."""
@@ -67,10 +70,10 @@ class Listener:
             raise InvalidInput(f"{_WITH_HANDSHAKES_MAX} connections are being opened or answered; try again")
 
     async def _secured(self, stream: trio.SocketStream) -> trio.abc.Stream:
-        if self._guards.tls is None:
+        if (tls := self._tls.current()) is None:
             return stream
         # MLLP frames show whether a message is complete, so a sender need not close TLS properly.
-        secured = trio.SSLStream(stream, self._guards.tls, server_side=True, https_compatible=True)
+        secured = trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
         with trio.fail_after(_HANDSHAKE_S):
             await secured.do_handshake()
         return secured

@@ -1,0 +1,1 @@
+"""What every service needs besides its own work: the runner, periodic jobs, and certificates that can be renewed."""

@@ -1,0 +1,72 @@
+"""Record in a folder which services were started from it, so that `doctor` can try them and miss them.
+
+The settings cannot tell it that for a service that was given its address as an option.
+"""
+
+import signal
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from p2pledger.node.config import Address
+from p2pledger.node.home.home import replace_file
+from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.service.runner import Service
+
+PATTERN = "service-*.json"
+_log = structlog.get_logger()
+
+
+class Listing(msgspec.Struct, frozen=True):
+    """Where one service can be reached."""
+
+    kind: str
+    listen: str
+    has_tls: bool = False
+    base: str = ""
+    """The URL that its clients use."""
+    ops_listen: str = ""
+
+    def file(self, folder: Path) -> Path:
+        """Return the file that holds this listing."""
+        return folder / f"service-{self.kind}-{Address.parse(self.listen).port}.json"
+
+
+def read_listings(folder: Path) -> list[Listing]:
+    """Return the services that have run from a folder. Raises ConfigError."""
+    found = []
+    for path in sorted(folder.glob(PATTERN)):
+        try:
+            found.append(msgspec.json.decode(path.read_bytes(), type=Listing))
+        except (OSError, msgspec.DecodeError) as error:
+            raise ConfigError(f"{path} cannot be read: {error}; delete it, and restart that service") from error
+    return found
+
+
+@contextmanager
+def listed(service: Service, folder: Path | None, listing: Listing) -> Iterator[None]:
+    """List a service until it starts on another port, or somebody who was trying it out presses Ctrl-C."""
+    if folder is None or not Address.parse(listing.listen).port:
+        yield
+        return
+    try:
+        replace_file(listing.file(folder), msgspec.json.encode(listing))
+        for other in read_listings(folder):
+            if other.kind == listing.kind and other != listing and not _is_listening(other):
+                other.file(folder).unlink(missing_ok=True)
+    except (OSError, StoreError, ConfigError) as error:  # A full disk must not keep a service from starting.
+        _log.warning("service_not_listed", reason=str(error))
+    yield
+    if service.runner.signal == signal.SIGINT:
+        with suppress(OSError):
+            listing.file(folder).unlink()
+
+
+def _is_listening(listing: Listing) -> bool:
+    with suppress(OSError), socket.create_connection(Address.parse(listing.listen).local, timeout=1):
+        return True
+    return False
