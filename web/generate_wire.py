@@ -99,6 +99,7 @@ MODULES = {
         "health.deployed.calls:ContractEmitted",
         "health.deployed.changes:ContractChanged",
         "health_wire.contract_api:RowsReply",
+        "health_wire.contract_api:TrialReply",
         "health_wire.feed_api:FeedReply",
         "network.ledger_api:CurrentReply",
         "network.ledger_api:NonceUseReply",
@@ -148,7 +149,7 @@ ENCODERS = {
     "contract-requests": (
         "health.deployed.calls:ContractCall",
         "health_wire.bulk_read_api:GetValues",
-        "health_wire.contract_api:GetRows FollowContract",
+        "health_wire.contract_api:GetRows FollowContract TryCall",
         "network.epoch_api:GetPassages",
         "health_wire.feed_api:Subscribe",
         "network.ledger_api:Submit AwaitReceipt GetAccount GetCurrent GetNonceUse",

@@ -36,7 +36,7 @@ PROBLEMS = {
     "too-large": (413, "The body is too large."),
     "not-json": (415, "The body must have the type application/json."),
     "key-reused": (422, "The idempotency key belongs to a different call."),
-    "too-many": (429, "The application has too many requests or event subscriptions at once."),
+    "too-many": (429, "There are too many requests or subscriptions, or the key has had too many refusals."),
     "internal-error": (500, "The API has a bug."),
     "bad-node": (502, "The nodes gave an answer that is wrong or cannot be verified."),
     "unavailable": (503, "The nodes or the API's files are unavailable. This request has sent no call."),

@@ -35,8 +35,8 @@ def result_json(key: str, result: CallResult) -> dict[str, Any]:
 def refusal_problem(key: str, contract: str, status: CallStatus, token: ApiToken) -> Problem:
     """Return the problem of a refused call. The place of a fault can quote rows, so only a reader learns it."""
     refusal = status.refusal
-    assert refusal is not None and status.transaction is not None, "the call was refused"
-    members = {"call": key, "transaction": status.transaction.hex()}
+    assert refusal is not None, "the call was refused"
+    members = {"call": key} | ({} if status.transaction is None else {"transaction": status.transaction.hex()})
     if isinstance(refusal, Declined):
         members["reason"] = str(refusal).removeprefix(f"{contract}: ")
     if isinstance(refusal, ContractFault) and "read" in token.permissions:

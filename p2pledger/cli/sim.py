@@ -181,19 +181,12 @@ def run(
 
     kind.plan(first)  # Reject invalid options before any worker starts.
     build_workload(kind.workload)
-    headlines: set[str] = set()
-    saved: list[int] = []
+    reported: dict[int, str] = {}
     with _progress(seeds) as bar:
 
         def advance(tally: Tally) -> None:
             bar.update(bar.task_ids[0], advance=tally.seeds)
-            for seed, text in tally.failed.items():
-                headline = text.partition("\n")[0]
-                say(f"seed {seed}: {headline if headline in headlines else text}")  # In full only the first time.
-                if kind.layer == "engine" and seed < min(saved, default=seed + 1):
-                    _save_if_it_fails(kind.plans(seed), out)  # A worker returns only the message, not the timeline.
-                    saved.append(seed)
-                headlines.add(headline)
+            _report_failures(kind, tally, reported, out)
 
         tally = run_many(
             kind,
@@ -206,6 +199,16 @@ def run(
     _show_tally(session, kind, tally, report)
     if tally.failed:
         raise click.exceptions.Exit(1)
+
+
+def _report_failures(kind: "Kind", tally: "Tally", reported: dict[int, str], out: Path) -> None:
+    """Print a chunk's failures, add their headlines to `reported`, and save the lowest seed so far."""
+    for seed, text in tally.failed.items():
+        headline = text.partition("\n")[0]
+        say(f"seed {seed}: {headline if headline in reported.values() else text}")  # In full only the first time.
+        reported[seed] = headline
+        if kind.layer == "engine" and seed == min(reported):
+            _save_if_it_fails(kind.plans(seed), out)  # A worker returns only the message, not the timeline.
 
 
 def _save_if_it_fails(plans: "list[Plan]", out: Path) -> None:

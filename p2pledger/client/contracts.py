@@ -19,6 +19,7 @@ from p2pledger.contracts.parser import translate
 from p2pledger.contracts.printer import to_source
 from p2pledger.contracts.program import Function, Program, TableSchema
 from p2pledger.contracts.values import decoder_of, stored_decoder_of
+from p2pledger.contracts.words import require_words, unknown_words
 from p2pledger.health.deployed import catalogue, changes, keys, proposals, readers
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.deployed.catalogue import Deployment
@@ -26,7 +27,7 @@ from p2pledger.health.deployed.proposals import ContractProposal, ContractPropos
 from p2pledger.health.identity.organisation_proposals import decode_numbers
 from p2pledger.health_wire.contract_api import ROWS_MAX, GetRows
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import Code, Declined, InvalidInput, ProofError, Refused, Rejected
+from p2pledger.primitives.errors import Code, Declined, InvalidInput, ProofError, Refused, Rejected, refusal_of
 from p2pledger.primitives.ids import Height
 
 
@@ -84,13 +85,20 @@ class Contract:
         """Call an action and return its proven receipt.
 
         Raise Declined with the author's reason if the contract refuses, its subclass ContractFault if the call faults,
-        and otherwise as `LedgerClient.submit` does.
+        and otherwise as `LedgerClient.submit` does. A key that has had many refusals tries the call before sending it.
         """
         operation = self.operation(action, *arguments, **named)
-        try:
-            return await self.ledger.submit(operation)
-        except Refused as refusal:
-            raise await self.error_for(operation, refusal) from None
+        async with self.ledger.trials.turn(operation, self.program) as code:
+            try:
+                if code != Code.OK:
+                    raise refusal_of(code)
+                receipt = await self.ledger.submit(operation)
+            except Refused as error:
+                refusal = error
+            else:
+                self.ledger.trials.note_receipt(receipt.executed.receipt.height)
+                return receipt
+        raise await self.error_for(operation, refusal)
 
     async def error_for(self, operation: ContractCall, refusal: Refused) -> Refused:
         """Return the error to raise for a refused call of this contract, with its reason in words."""
@@ -155,7 +163,11 @@ class Contract:
         if at_least is None:
             at_least = 0 if after else await fresh_checkpoint(self.ledger)
         request = GetRows(0, self.name, source, encode(listing.equal), after or b"", limit)
-        return await fetch_page(self.ledger, request, listing, at_least)
+        page = await fetch_page(self.ledger, request, listing, at_least)
+        if not page.rows and not self.program.foreign and unknown_words(listing.words, self.program):
+            current = await fetch_deployment(self.ledger, self.name)  # Nodes of release 0.4.0 do not check words.
+            require_words(listing.words, self.program, lambda _: current is None or current.version > 1)
+        return page
 
     async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row, None]:
         """Yield the rows of all pages. A row that does not change meanwhile comes exactly once from an honest node."""

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from p2pledger import rules
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.bulk import UnprovenResult
+from p2pledger.client.call_trials import CallTrials
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.export import export_from_reply, write_export
 from p2pledger.client.guardian_status import GuardianStatus, decode_guardian_status
@@ -142,6 +143,7 @@ class LedgerClient(Submitter):
         super().__init__(founding, links, account, patience, now_s, epochs, lane)
         self._once: dict[bytes, tuple[Height, bytes | None]] = {}
         self._lane = lane or Lane()
+        self.trials = CallTrials(self, patience.total_s)
 
     @property
     def lane(self) -> Lane:

@@ -12,7 +12,7 @@ from p2pledger.contracts.arguments import checked_value, with_field_names
 from p2pledger.contracts.limits import WORD_MAX
 from p2pledger.contracts.program import Program
 from p2pledger.contracts.tables import TableSchema
-from p2pledger.contracts.values import Type, decoder_of, stored_decoder_of
+from p2pledger.contracts.values import STR, Type, decoder_of, stored_decoder_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.state.view import StateView
@@ -49,6 +49,9 @@ class Listing:
         self.equal = tuple(checked_value(name, value, kind) for (name, kind), value in given)
         if any(isinstance(one, str) and (len(one) > WORD_MAX or not one.isprintable()) for one in self.equal):
             raise InvalidInput(f"a str has at most {WORD_MAX} characters, all of them printable")
+        named = zip(allowed, self.equal, strict=False)
+        self.words: dict[str, str] = {name: value for name, value in named if allowed[name] == STR}
+        """The values of the type `str`, by field. The caller checks them with `require_words`."""
         self._index = program.indexes.get(source)
         self.table: TableSchema = program.tables[self._index.table if self._index else source]
         order = self.table.order

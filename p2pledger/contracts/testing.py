@@ -13,6 +13,7 @@ from p2pledger.contracts.listing import Listing, Row
 from p2pledger.contracts.parser import translate
 from p2pledger.contracts.program import Function, Program
 from p2pledger.contracts.values import decoder_of
+from p2pledger.contracts.words import require_words
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
@@ -40,12 +41,15 @@ class Sandbox:
         self.program = self._checked(self._source)
         self._rows = Overlay(NOTHING)
         self._is_retired = False
+        self._words = set(self.program.words)
+        """The words of all versions."""
 
     def upgrade(self, source: str, file: str = "contract") -> None:
         """Replace the program and keep the rows. Raise InvalidInput if a chain would refuse the upgrade."""
         program = self._checked(Source(source, file))
         _require_none(upgrade_obstacles(self.program, program))
         self.program, self._source = program, Source(source, file)
+        self._words |= program.words
 
     def retire(self) -> None:
         """Retire the contract, so that a test can see what happens to the contracts that read its tables."""
@@ -72,7 +76,13 @@ class Sandbox:
     def rows(self, source: str, /, *equal: Any) -> list[Row]:
         """List a table or an index as a client does, narrowed by the first parts of its key or its first fields."""
         listing = Listing(self.program, source, equal)
-        return [listing.row(key, self._rows.get(key) or b"") for _, key in listing.entries(self._rows, b"")]
+        rows = [listing.row(key, self._rows.get(key) or b"") for _, key in listing.entries(self._rows, b"")]
+        if not rows:  # A test's `Call` may have brought in any string.
+            require_words(listing.words, self.program, self._has_word)
+        return rows
+
+    def _has_word(self, word: str) -> bool:
+        return word in self._words or any(other._has_word(word) for other in self._others.values())
 
     def _checked(self, source: Source) -> Program:
         program = check(translate(*source))

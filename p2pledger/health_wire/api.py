@@ -15,7 +15,7 @@ from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health_wire.bulk_read_api import AffairsQuery, ValuesReply
-from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply
+from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply, TrialReply, TryCall
 from p2pledger.health_wire.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.health_wire.feed_api import FeedReply, Subscribe
 from p2pledger.health_wire.held_lines_api import LineAnswer, LineQuery
@@ -200,6 +200,7 @@ Query: TypeAlias = (
     | GetCurrent
     | AffairsQuery
     | GetRows
+    | TryCall
     | GetLog
     | GetAccount
     | GetNonceUse
@@ -358,6 +359,7 @@ Reply: TypeAlias = (
     | CurrentReply
     | ValuesReply
     | RowsReply
+    | TrialReply
     | LogReply
     | AccountReply
     | NonceUseReply

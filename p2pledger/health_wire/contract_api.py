@@ -1,4 +1,4 @@
-"""Client protocol: list the rows of a deployed contract, and follow its events. See `api`.
+"""Client protocol: list the rows of a deployed contract, follow its events, and try a call. See `api`.
 
 Nodes before release 0.4.0 do not know these requests and end the session.
 """
@@ -8,6 +8,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.consensus.anchor import Anchor
+from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.deployed.catalogue import Identifier, Name
 from p2pledger.health_wire.bulk_read_api import ProvenValue
 from p2pledger.health_wire.feed_api import Subscribe
@@ -55,3 +56,26 @@ class FollowContract(Subscribe, frozen=True, tag=192):
     """Subscribe like `Subscribe`, to one contract's events. A reader of only some contracts must use this."""
 
     contract: Name
+
+
+class TryCall(Record, frozen=True, tag=193):
+    """Ask whether to sign and send a call, given the sender's limit of refusals. Reply: TrialReply.
+
+    It fails with E_QUOTA or E_SUSPENDED if the call would not be admitted. Nodes of release 0.4.0 end the session, so
+    first ask with `GetCurrent` for the sender's own count of refusals, which they show only to organisations.
+    """
+
+    id: U64
+    call: ContractCall
+    at_least: Height
+    """The height of the sender's latest receipt. A node that is behind it tries nothing."""
+
+
+class TrialReply(Record, frozen=True, tag=194):
+    """What a node advises about a call. It has no proof."""
+
+    id: U64
+    code: U64
+    """The code with which the call would be refused now, or 0 if it would succeed or was not tried."""
+    at_once: Annotated[int, Meta(ge=1)]
+    """How many calls the client should have in flight at most."""

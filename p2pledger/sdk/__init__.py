@@ -6,8 +6,20 @@ and the HTTP API uses the same code. Names are imported on first use, so that `i
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from p2pledger.client.contracts import ContractUpgraded
-    from p2pledger.primitives.errors import Declined, InvalidInput, Refused, Rejected, Unavailable
+    from p2pledger.client.contracts import ContractFault, ContractUpgraded
+    from p2pledger.primitives.errors import (
+        Code,
+        ConfigError,
+        Declined,
+        InvalidInput,
+        P2PLedgerError,
+        PeerFault,
+        ProofError,
+        Refused,
+        Rejected,
+        StoreError,
+        Unavailable,
+    )
     from p2pledger.sdk.blocking import Contract, Ledger, connect
     from p2pledger.sdk.results import CallIdReused, CallResult, CallStatus, Event, OutcomeUnknown, RowPage, UnknownCall
 
@@ -16,23 +28,32 @@ _MODULES = {
     **dict.fromkeys(("CallResult", "CallStatus", "Event", "RowPage"), "sdk.results"),
     **dict.fromkeys(("CallIdReused", "OutcomeUnknown", "UnknownCall"), "sdk.results"),
     **dict.fromkeys(("Declined", "InvalidInput", "Refused", "Rejected", "Unavailable"), "primitives.errors"),
-    "ContractUpgraded": "client.contracts",
+    **dict.fromkeys(("Code", "ConfigError", "P2PLedgerError"), "primitives.errors"),
+    **dict.fromkeys(("PeerFault", "ProofError", "StoreError"), "primitives.errors"),
+    **dict.fromkeys(("ContractFault", "ContractUpgraded"), "client.contracts"),
 }
 
 __all__ = [
     "CallIdReused",
     "CallResult",
     "CallStatus",
+    "Code",
+    "ConfigError",
     "Contract",
+    "ContractFault",
     "ContractUpgraded",
     "Declined",
     "Event",
     "InvalidInput",
     "Ledger",
     "OutcomeUnknown",
+    "P2PLedgerError",
+    "PeerFault",
+    "ProofError",
     "Refused",
     "Rejected",
     "RowPage",
+    "StoreError",
     "Unavailable",
     "UnknownCall",
     "connect",

@@ -3,7 +3,7 @@
 import re
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import TypeVar, TypeVarTuple
@@ -15,6 +15,7 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.client.contracts import Contract, EventDecoder, fetch_program, open_contract
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.nonce_proofs import Verdict
+from p2pledger.client.requests import FAULTS
 from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives.errors import (
@@ -100,15 +101,30 @@ class Calls:
         """Do as `send`, but return a refusal instead of raising it."""
         async with self.guard(call_id):
             entry = await self._entry(call_id)
-            executed = entry.executed
-            if executed is None:
-                attempts = _StoredAttempts(self, call_id, entry.attempts)
-                executed = await self._settle(call_id, await self._ledger.submit_once(attempts, entry.operation))
-            return await self._status(entry, executed)
+            if entry.executed is not None:
+                return await self._status(entry, entry.executed)
+            return await self._status(entry, await (self._submit if entry.attempts else self._try_and_submit)(entry))
+
+    async def _try_and_submit(self, entry: JournalEntry) -> Executed:
+        contract = await self._version_of(entry.operation)
+        async with self._ledger.trials.turn(entry.operation, contract.program) as code:
+            if code != Code.OK:
+                entry = await self._stored(self.journal.refuse_unsigned, entry.id, code)
+            return entry.executed or await self._submit(entry)
+
+    async def _submit(self, entry: JournalEntry) -> Executed:
+        try:
+            receipt = await self._ledger.submit_once(_StoredAttempts(self, entry.id, entry.attempts), entry.operation)
+        except _RefusedMeanwhile:
+            executed = (await self._entry(entry.id)).executed
+            assert executed is not None, "only a refusal keeps the first attempt from being stored"
+            return executed
+        self._ledger.trials.note_receipt(receipt.executed.receipt.height)
+        return await self._settle(entry.id, receipt)
 
     @asynccontextmanager
     async def guard(self, call_id: str) -> AsyncIterator[None]:
-        """Turn errors into OutcomeUnknown, unless the journal shows that nobody has signed this call.
+        """Turn errors into OutcomeUnknown, unless the journal shows that this call is unsigned or refused.
 
         That includes Rejected. A rejection has no proof, and any node that has seen the transaction can still order it.
         """
@@ -118,17 +134,17 @@ class Calls:
         except (OutcomeUnknown, CallIdReused):
             raise
         except Exception as error:
-            if await self._is_unsigned(call_id):
+            if await self._cannot_execute(call_id):
                 raise
             reason = str(error) if isinstance(error, P2PLedgerError) else type(error).__name__
             raise OutcomeUnknown(call_id, reason, error.code if isinstance(error, Rejected) else None) from error
 
-    async def _is_unsigned(self, call_id: str) -> bool:
+    async def _cannot_execute(self, call_id: str) -> bool:
         try:
             entry = await self.find(call_id)
         except (StoreError, ConfigError):
             return False
-        return entry is None or not entry.attempts
+        return entry is None or not entry.attempts or bool(entry.executed and entry.executed.receipt.code != Code.OK)
 
     async def lookup(self, call_id: str) -> CallStatus:
         """Return what has become of a call, without sending it. Raises UnknownCall or Unavailable."""
@@ -163,15 +179,22 @@ class Calls:
 
     async def _settle(self, call_id: str, receipt: Receipt) -> Executed:
         chain_ms = receipt.evidence.anchor.headers[-1].time_ms
-        await self._stored(self.journal.settle, call_id, receipt.executed, chain_ms)
+        try:
+            await self._stored(self.journal.settle, call_id, receipt.executed, chain_ms)
+        except StoreError:
+            if receipt.code == Code.OK:  # A refusal is certain, and a repetition finds it by the stored attempts.
+                raise
         return receipt.executed
 
     async def _status(self, entry: JournalEntry, executed: Executed) -> CallStatus:
-        receipt, contract = executed.receipt, await self._version_of(entry.operation)
+        receipt = executed.receipt
         if receipt.code != Code.OK:
-            refusal = await contract.error_for(entry.operation, refusal_of(receipt.code))
+            refusal = refusal_of(receipt.code)
+            with suppress(*FAULTS):  # The refusal is certain, and matters more than its words.
+                refusal = await (await self._version_of(entry.operation)).error_for(entry.operation, refusal)
             refusal.call_id = entry.id
-            return CallStatus(entry.id, "refused", receipt.transaction, refusal=refusal)
+            return CallStatus(entry.id, "refused", receipt.transaction if receipt.height else None, refusal=refusal)
+        contract = await self._version_of(entry.operation)
         decoder, start = (
             EventDecoder(self._ledger, {entry.operation.program: contract.program}),
             Position(receipt.height, receipt.index, 0),
@@ -207,6 +230,10 @@ class Calls:
         return await trio.to_thread.run_sync(method, *arguments, limiter=self._turn)
 
 
+class _RefusedMeanwhile(Exception):
+    """Another task or process has ended the call with a trial, so it must not be sent."""
+
+
 @dataclass(slots=True)
 class _StoredAttempts:
     calls: Calls
@@ -215,6 +242,8 @@ class _StoredAttempts:
 
     async def replace(self, signed: Sequence[bytes]) -> None:
         self.signed = await self.calls._stored(self.calls.journal.replace_attempts, self.call_id, self.signed, signed)
+        if not self.signed:
+            raise _RefusedMeanwhile
 
 
 def _builds(build: Callable[[Contract], ContractCall], contract: Contract, operation: ContractCall) -> bool:

@@ -15,10 +15,11 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from p2pledger.chain.receipt import Executed
+from p2pledger.chain.receipt import ChainReceipt, Executed
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.primitives.ids import Height, TransactionId
 from p2pledger.storage.files import sync_folder
 
 FORMAT = 1
@@ -49,7 +50,7 @@ class JournalEntry:
     attempts: tuple[bytes, ...]
     """The signed transactions that may execute it (`client.submission.Attempts`)."""
     executed: Executed | None
-    """Its receipt, which was verified before it was stored."""
+    """Its receipt, which was verified before it was stored. Without `attempts`, only its code means anything."""
 
 
 class CallJournal:
@@ -93,13 +94,9 @@ class CallJournal:
 
     def replace_attempts(self, call_id: str, old: Sequence[bytes], new: Sequence[bytes]) -> tuple[bytes, ...]:
         """Durably replace a call's attempts if they are still `old`, and return those that are stored now."""
-        with self._connection() as store:
-            store.execute("PRAGMA synchronous = FULL")
-            try:
-                change = (encode(tuple(new)), call_id, encode(tuple(old)))
-                store.execute("UPDATE calls SET attempts = ? WHERE id = ? AND attempts = ? AND tx IS NULL", change)
-            finally:
-                store.execute("PRAGMA synchronous = NORMAL")  # A power cut may lose any other change without harm.
+        with self._connection() as store, _durably(store):
+            change = (encode(tuple(new)), call_id, encode(tuple(old)))
+            store.execute("UPDATE calls SET attempts = ? WHERE id = ? AND attempts = ? AND tx IS NULL", change)
             return _existing(store, call_id).attempts
 
     def settle(self, call_id: str, executed: Executed, chain_ms: int) -> None:
@@ -117,6 +114,19 @@ class CallJournal:
                 "DELETE FROM calls WHERE rowid IN (SELECT rowid FROM calls WHERE settled_ms < ? LIMIT ?)",
                 (earlier_ms - self.days * _DAY_MS, _FORGET_AT_ONCE),
             )
+
+    def refuse_unsigned(self, call_id: str, code: int) -> JournalEntry:
+        """Durably end a call that its trial has refused, unless somebody has signed it meanwhile. Return the call.
+
+        The refusal has the form of a receipt, so that processes of release 0.4.0 that share the file repeat it too.
+        """
+        executed = Executed(ChainReceipt(Height(0), 0, TransactionId(bytes(32)), code, bytes(32)), None)
+        with self._connection() as store, _durably(store):
+            store.execute(
+                "UPDATE calls SET executed = ?, tx = x'', settled_ms = ? WHERE id = ? AND attempts = ? AND tx IS NULL",
+                (encode(executed), int(time.time() * 1000), call_id, encode(())),
+            )
+            return _existing(store, call_id)
 
     def close(self) -> None:
         """Close the file. A journal in memory is lost."""
@@ -164,6 +174,15 @@ class CallJournal:
         if known and known.isdisjoint(self._chains):
             raise ConfigError(f"the call journal {self.path} belongs to another chain; use a new file for this one")
         store.execute("INSERT OR IGNORE INTO chains VALUES (?)", self._chains[:1])
+
+
+@contextmanager
+def _durably(store: sqlite3.Connection) -> Iterator[None]:
+    store.execute("PRAGMA synchronous = FULL")
+    try:
+        yield
+    finally:
+        store.execute("PRAGMA synchronous = NORMAL")  # A power cut may lose any other change without harm.
 
 
 def _use_write_ahead_log(store: sqlite3.Connection) -> None:

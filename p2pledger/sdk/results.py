@@ -41,7 +41,7 @@ class CallStatus:
     state: Literal["unsent", "pending", "dropped", "committed", "refused"]
     """A `pending` call may still execute. A `dropped` one provably has not, and will not unless it is sent again."""
     transaction: bytes | None = None
-    """The transaction that executed the call, if it is `committed` or `refused`."""
+    """The transaction that executed the call, if it is `committed` or `refused`. A trial refuses without one."""
     result: CallResult | None = None
     refusal: Refused | None = None
     """The error that a `refused` call raises."""

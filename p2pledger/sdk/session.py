@@ -178,6 +178,7 @@ class ContractSession:
 
         Raises Declined with the author's reason, ContractUpgraded, InvalidInput for wrong arguments, OutcomeUnknown if
         the call was signed but has no receipt yet, even if nodes rejected it, and Unavailable if it was not signed.
+        Rejected means that it was not signed because the key is suspended or has reached its limit of refusals.
         """
         return await self._ledger.send(await self.prepare(action, *arguments, **named))
 

@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from contextlib import contextmanager
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -15,7 +16,7 @@ import pytest
 
 from p2pledger.client.contracts import open_contract
 from p2pledger.wallet.keyring import Wallet, create_wallet
-from tests.applications.site import EXAMPLES, HOSPITAL, ROOT, run, without_proxies
+from tests.applications.site import EXAMPLES, HOSPITAL, ROOT, run, running_site, without_proxies
 from tests.applications.test_examples import OUTPUT
 from tests.applications.typescript.relay import lying_portal
 from web import build
@@ -60,6 +61,12 @@ def project(site, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def portal(site):
+    with serving_portal(site) as address:
+        yield address
+
+
+@contextmanager
+def serving_portal(site):
     """The address of `p2pledger portal serve`, which has no keys."""
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in site.cluster.addresses()]
     command = [sys.executable, "-m", "p2pledger", "portal", "serve", f"--genesis={site.genesis}", *nodes]
@@ -116,6 +123,13 @@ def test_the_abi_of_a_file_is_that_of_its_deployment(site, project):
 @pytest.mark.parametrize("name", ["values", "mistakes", "parallel", "lookUp", "listing", "events"])
 def test_with_an_honest_portal(check, name):
     check(name)
+
+
+def test_many_declined_calls_lock_nobody_out(project, tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.applications.site.PARAMETERS", {})
+    with running_site(tmp_path, 1) as limited, serving_portal(limited) as address:
+        names = {"P2PLEDGER_PORTAL": address, "P2PLEDGER_CHAIN": limited.cluster.founding.chain.hex()}
+        node("shortage.ts", cwd=project, environ=without_proxies(limited.environ) | names)
 
 
 def test_keys_come_from_sealed_wallets_and_key_files_and_a_portal_may_be_down(site, check, tmp_path):

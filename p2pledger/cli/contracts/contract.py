@@ -152,6 +152,9 @@ def list_rows(
     The VALUEs narrow the list: they are the first parts of the table's key, or the first fields of the index. That no
     row is left out is proven only for one list of an ordered table.
 
+    Rows are printed as they arrive, so '--output json' gives one JSON object per line, as 'jsonl' does. 'jq --slurp'
+    makes one list of them.
+
     \b
     Example:
       p2pledger contract list-rows claims by_insurer "Mutual Health Insurance"

@@ -7,6 +7,7 @@ from typing import Any
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.contracts.checker import check
 from p2pledger.contracts.listing import Listing
+from p2pledger.contracts.words import require_words
 from p2pledger.engine.ports import StateSnapshot
 from p2pledger.health.deployed import catalogue, keys
 from p2pledger.health_wire.bulk_read_api import ProvenValue
@@ -14,7 +15,7 @@ from p2pledger.health_wire.contract_api import GetRows, RowsReply
 from p2pledger.network.ledger_api import DETAIL_CHARS_MAX
 from p2pledger.node.client_port.bulk_reads import VALUE_BYTES_MAX, VALUES_MAX
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
+from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.state import tree
 from p2pledger.state.view import StateView
@@ -79,6 +80,14 @@ def _listing(request: GetRows, state: StateView) -> Listing:
         equal = decode(tuple[Any, ...], request.equal, limits.STATE_KEY_BYTES_MAX)
         listing = Listing(program, request.source, equal)
         listing.require_position(request.after)
+        may_inherit = deployment.version > 1 or bool(program.foreign)
+        require_words(listing.words, program, lambda word: may_inherit and _is_in_any_program(word, state))
     except InvalidInput as error:
         raise Rejected(Code.E_FORMAT, str(error)[:DETAIL_CHARS_MAX]) from error
     return listing
+
+
+def _is_in_any_program(word: str, state: StateView) -> bool:
+    """Search all programs that were ever deployed, because the state does not say whose earlier versions they are."""
+    literal = encode("str") + encode(word)  # Checking each program instead would take milliseconds.
+    return any(literal in data for _, data in state.scan(keys.PROGRAM))

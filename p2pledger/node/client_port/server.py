@@ -30,6 +30,7 @@ from p2pledger.network.clients import Session
 from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.node.client_port.appointments import appointments
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
+from p2pledger.node.client_port.call_trials import CallTrialHandler
 from p2pledger.node.client_port.contract_rows import page_of_rows
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
@@ -56,6 +57,7 @@ class Server(LedgerServer):
     feed: Feed = field(init=False)
     leases: LeaseWatch = field(init=False)
     affairs: BulkReadHandler = field(init=False)
+    trials: CallTrialHandler = field(init=False)
     released: ReleasedClients = field(init=False)
     subscribers: ReleasedSubscribers = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
@@ -63,6 +65,7 @@ class Server(LedgerServer):
 
     def __post_init__(self) -> None:
         self.affairs = BulkReadHandler(self.engine, self.ledger, self._checkpoint, self._latest_ms)
+        self.trials = CallTrialHandler(self.engine, self.affairs, self._latest_ms)
         receipts = self.receipts
         first = Height(self.engine.executor.genesis + 1)
         self.feed = Feed(
@@ -136,6 +139,8 @@ class Server(LedgerServer):
                 return await self.affairs.answer(session.account, request)
             case contract_api.GetRows():
                 return await self._rows(session, request)
+            case contract_api.TryCall():
+                return await self.trials.answer(session.account, request)
             case api.GetLog():
                 await self.receipts.seal_state()
                 return self._log(session, request)
@@ -284,6 +289,8 @@ class Server(LedgerServer):
         state, time_ms = self.engine.executor.state, self.engine.executor.last.time_ms
         if key[:1] == state_keys.CONDITIONS and queries.may_see_consents(session.account, key[1:], time_ms, state):
             return proxy_consents.as_seen_by(session.account, [key[1:]], time_ms, state).get(key)
+        if key == state_keys.refusals(session.account):  # Clients also learn from this that we answer `TryCall`.
+            return state.get(key)
         return super()._current(session, key)
 
     def _demand_state(self, session: Session, key: bytes) -> None:

@@ -17,6 +17,7 @@ import type { Nodes } from './nodes'
 import { packSigned, unpackSigned } from './signed-codec'
 import type { State } from './state'
 import { type CallId, type Patience, type SignedCall, type Transactions, parseId } from './transactions'
+import type { Trials } from './trials'
 
 const ARGUMENTS_BYTES_MAX = 4_096
 const [PAGE_ROWS, PAGE_ROWS_MAX] = [100, 256]
@@ -80,6 +81,7 @@ export interface Services {
   nodes: Nodes
   state: State
   transactions: Transactions
+  trials: Trials
 }
 
 type Name<Names> = keyof Names & string
@@ -101,7 +103,7 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
   /**
    * Call an action, and return its proven result. Any number of calls may run at once.
    *
-   * Throws Declined or Refused if it is proven to have failed, and OutcomeUnknown if it may have run or may yet run.
+   * Throws Declined or Refused if it has failed or its trial has, and OutcomeUnknown if it may have run or may yet run.
    * After any other error it has not run, and never will.
    */
   async call<Action extends Name<Types['actions']>>(
@@ -110,7 +112,11 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
     options: CallOptions = {},
   ): Promise<CallResult<Types>> {
     const patience = this.patience(options)
-    const [call, executed] = await this.services.transactions.call(this.operation(action, args), patience)
+    const [call, executed] = await this.afterTrial(this.operation(action, args), patience, async (operation) => {
+      const decided = await this.services.transactions.call(operation, patience)
+      this.services.trials.noteReceipt(decided[1].receipt.height)
+      return decided
+    })
     return this.result(call, executed, patience.signal)
   }
 
@@ -120,7 +126,9 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
     args: Types['actions'][Action],
     options: ReadOptions = {},
   ): Promise<SignedCall> {
-    const { id, signed } = await this.services.transactions.sign(this.operation(action, args), this.signal(options))
+    const { id, signed } = await this.afterTrial(this.operation(action, args), this.patience(options), (operation) =>
+      this.services.transactions.sign(operation, this.signal(options)),
+    )
     return { id, signed }
   }
 
@@ -129,6 +137,7 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
     const [call, patience] = [this.services.transactions.parse(signed), this.patience(options)]
     if (call.contract !== this.abi.name) throw new InvalidInput(`this is a call of the contract ${call.contract}`)
     const executed = await this.services.transactions.send(call, patience)
+    this.services.trials.noteReceipt(executed.receipt.height)
     return this.result(call, executed, patience.signal).catch((error) => {
       // The call has run, but its events need another version's program, which could not be fetched.
       throw error instanceof Refused ? error : new OutcomeUnknown(call.id, signed, error)
@@ -226,6 +235,13 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
     return { signal: this.signal(options), timeoutMs }
   }
 
+  private afterTrial<T>(operation: Value, patience: Patience, sign: (operation: Value) => Promise<T>): Promise<T> {
+    return this.services.trials.turn(operation, patience.signal, patience.timeoutMs, (code) => {
+      if (code !== 0) throw this.refusal({ id: '', version: this.abi.program }, code)
+      return sign(operation)
+    })
+  }
+
   private operation(action: string, args: object): Value {
     const { abi } = this
     if (!this.isCurrent) throw new InvalidInput(`cannot call ${abi.name}: ${ADVICE[Code.E_STATE]}`)
@@ -245,7 +261,7 @@ export class Contract<Types extends ContractTypes = ContractTypes> {
     return { id: call.id, transaction: hex(call.transaction), height, cursor: formatCursor(receipt), events: decoded }
   }
 
-  private refusal({ id, version }: CallId, code: number): Refused {
+  private refusal({ id, version }: Pick<CallId, 'id' | 'version'>, code: number): Refused {
     const { name, program, reasons, faults } = this.abi
     if (code < Code.E_CONTRACT) {
       const advice = ADVICE[code] ?? 'docs/reference/codes.md explains it'

@@ -46,14 +46,14 @@ export class Rejected extends Error {
 /** A node has no room for a request, or no receipt yet. */
 export class Busy extends Unavailable {}
 
-/** It is proven that the chain ran a call and refused it, so it changed nothing. */
+/** The chain has provably refused a call, or a trial did before it was signed, so it changed nothing. */
 export class Refused extends Error {
   override name = 'Refused'
 
   constructor(
     message: string,
     readonly code: number,
-    /** The call's id. */
+    /** The call's id. It is empty if a trial refused the call before it was signed. */
     readonly id: string,
   ) {
     super(message)

@@ -14,6 +14,7 @@ import { Nodes, type Route } from './nodes'
 import { type Identity, signerFor } from './signers'
 import { State } from './state'
 import { Transactions } from './transactions'
+import { Trials } from './trials'
 
 const DISCOVERY_MS = 15_000
 const KEY = /^[0-9a-f]{64}$/
@@ -76,7 +77,12 @@ export async function connect(options: ConnectOptions): Promise<Ledger> {
     (answer.status === 'fulfilled' ? answer.value.nodes : validators).map((node) => routeTo(portals[at]!, node)),
   )
   const nodes = new Nodes(founding, await signerFor(options, founding.founders), routes)
-  return new Ledger({ nodes, state: new State(nodes), transactions: new Transactions(nodes) })
+  return new Ledger({
+    nodes,
+    state: new State(nodes),
+    transactions: new Transactions(nodes),
+    trials: new Trials(nodes),
+  })
 }
 
 function portalAt(url: string): URL {

@@ -28,7 +28,20 @@ export function sleep(ms: number, signal: AbortSignal): Promise<void> {
 export class Semaphore {
   private readonly waiting = new Set<() => void>()
 
-  constructor(private free: number) {}
+  private running = 0
+
+  constructor(private size: number) {}
+
+  /** Change the limit. Tasks that are already running go on. */
+  resize(size: number): void {
+    this.size = size
+    for (const next of this.waiting) {
+      if (this.running >= size) return
+      this.running++
+      this.waiting.delete(next)
+      next()
+    }
+  }
 
   async run<T>(signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     await this.acquire(signal)
@@ -41,7 +54,7 @@ export class Semaphore {
 
   private async acquire(signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
-    if (this.free > 0) return void this.free--
+    if (this.running < this.size) return void this.running++
     let wake!: () => void
     const turn = new Promise<void>((done) => this.waiting.add((wake = done)))
     await abortable(turn, signal).catch((error) => {
@@ -51,9 +64,7 @@ export class Semaphore {
   }
 
   private release(): void {
-    const [next] = this.waiting
-    if (next === undefined) return void this.free++
-    this.waiting.delete(next)
-    next()
+    this.running--
+    this.resize(this.size)
   }
 }

@@ -37,6 +37,13 @@ export const encodeFollowContract = (fields: {
   contract: string
 }): Value[] => [192, fields.id, fields.start, fields.topics, fields.pid, fields.contract]
 
+/** `p2pledger.health_wire.contract_api.TryCall` */
+export const encodeTryCall = (fields: {
+  id: number
+  call: Value
+  atLeast: number
+}): Value[] => [193, fields.id, fields.call, fields.atLeast]
+
 /** `p2pledger.network.epoch_api.GetPassages` */
 export const encodeGetPassages = (fields: {
   id: number

@@ -103,6 +103,19 @@ export const decodeRowsReply = tagged<RowsReply>(191, {
   next: nullable(bytes),
 })
 
+/** `p2pledger.health_wire.contract_api.TrialReply` */
+export interface TrialReply {
+  tag: 194
+  id: number
+  code: number
+  atOnce: number
+}
+export const decodeTrialReply = tagged<TrialReply>(194, {
+  id: integer,
+  code: integer,
+  atOnce: integer,
+})
+
 /** `p2pledger.health_wire.feed_api.FeedItem` */
 export interface FeedItem {
   executed: Executed
