@@ -71,6 +71,18 @@ class VirtualLoad:
         for _ in range(count):
             self._send_next(0.0)
 
+    def send_now(self, planned: PlannedTransaction) -> None:
+        """Send a further transaction, ahead of its session's queue."""
+        transaction, session = parse(planned.data), self._sessions[planned.session]
+        entry = self._entries[transaction.id] = _Entry(planned, transaction, self.now_s, self.now_s)
+        self.unfinished += 1
+        session.undecided[transaction.id] = session.sent_count
+        self._submit(entry)
+
+    def is_finished(self, planned: PlannedTransaction) -> bool:
+        """Tell whether a transaction that was sent has its outcome."""
+        return self._entries[parse(planned.data).id].done_s != NEVER
+
     def close(self) -> tuple[list[PlannedTransaction], list[Row]]:
         """End the load, and return its transactions with their timings."""
         self._cluster.listener = None

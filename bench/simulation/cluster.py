@@ -25,7 +25,7 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.node.driver import EVENTS_AT_ONCE
-from p2pledger.primitives.errors import Rejected, Unavailable
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId, ValidatorId
 from p2pledger.sim.consortium import WALL_START_MS, Consortium
 from p2pledger.sim.wan import Wan, WanModel
@@ -59,6 +59,8 @@ class VirtualCluster:
         self.now_ms = 0.0
         self.transaction_ms = 0.0
         """The CPU time for one transaction of the present load."""
+        self.refuses_when_busy = False
+        """Whether the nodes limit their backlog as a client port does. Otherwise only a full mempool refuses."""
         self.listener: Listener | None = None
         self.cut: set[int] = set()
         self._network = WanModel(wan, self.chance)
@@ -202,6 +204,11 @@ class VirtualNode:
 
     def submit(self, transaction: Transaction) -> None:
         """Take a client's transaction."""
+        if self._cluster.refuses_when_busy and self.engine is not None and self._cluster.listener is not None:
+            admission = self.engine.admission
+            if admission.mempool.room <= len(self._submitted) and not admission.pick_urgent([transaction], self._now()):
+                self._cluster.listener.answered(self.index, [transaction], [Rejected(Code.E_BUSY, "the node is busy")])
+                return
         self._submitted.append(transaction)
         self._wake()
 

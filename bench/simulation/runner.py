@@ -84,28 +84,28 @@ class SimulatedStage:
         cards = consortium.founding.genesis.cards
         founders: Any = [_Founder(card.organisation, key) for card, key in zip(cards, consortium.accounts, strict=True)]
         self._stage, self._n, self._seed, self._show = stage, n, seed, show
-        self._population = population_of(stage, consortium.founding, founders, seed, WALL_START_MS)
-        self._cluster = VirtualCluster(consortium, rulebook_of(stage), stage.wan or Wan(), costs, seed)
+        self.population = population_of(stage, consortium.founding, founders, seed, WALL_START_MS)
+        self.cluster = VirtualCluster(consortium, rulebook_of(stage), stage.wan or Wan(), costs, seed)
         self._throughputs: dict[str, float] = {}
         self._executed = 0
         self._disturbed: set[int] = set()
 
     def run(self, keep: list[PointResult]) -> None:
         """Run the stage, and append each point's result to `keep`. Raise Unavailable if the chain stalls."""
-        for kind, together in groupby(self._population.registrations(), lambda one: one.kind):
+        for kind, together in groupby(self.population.registrations(), lambda one: one.kind):
             # Each new organisation is admitted by the earlier ones.
             for planned in ([one] for one in together) if kind == "organisation" else [together]:
-                self._commit_all(planned)
+                self.commit_all(planned)
         for number, point in enumerate(self._stage.points):
             result = self._point(number, point)
             keep.append(result)
             self._throughputs[point.name] = result.throughput
             self._show.step(f"  {result.name}: {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
 
-    def _commit_all(self, planned: Iterable[PlannedTransaction]) -> None:
+    def commit_all(self, planned: Iterable[PlannedTransaction]) -> None:
         """Commit transactions on all validators, without measuring. Raise Unavailable unless all succeed."""
         waiting = list(planned)
-        load = VirtualLoad(self._cluster, iter(waiting))
+        load = VirtualLoad(self.cluster, iter(waiting))
         load.keep_in_flight(len(waiting), 0.0)
         self._run_while(lambda: bool(load.unfinished), SETTLE_S_MAX)
         failed = sum(not row.is_done for row in load.close()[1])
@@ -115,7 +115,7 @@ class SimulatedStage:
         self._settle()
 
     def _run_while(self, is_busy: Callable[[], bool], seconds_max: float) -> None:
-        cluster = self._cluster
+        cluster = self.cluster
         end_ms = cluster.now_ms + 1000 * seconds_max
         while cluster.now_ms < end_ms and is_busy():
             cluster.run_until(min(end_ms, cluster.now_ms + STEP_MS))
@@ -123,20 +123,20 @@ class SimulatedStage:
 
     def _settle(self) -> None:
         """Run until every validator has executed every transaction that is under way."""
-        nodes = self._cluster.nodes
+        nodes = self.cluster.nodes
         self._run_while(lambda: any(node.has_pending_transactions for node in nodes), SETTLE_S_MAX)
         height = max(node.height for node in nodes)
         self._run_while(lambda: any(node.height < height for node in nodes), SETTLE_S_MAX)
 
     def _point(self, number: int, point: Point) -> PointResult:
-        stage, cluster = self._stage, self._cluster
+        stage, cluster = self._stage, self.cluster
         workload, window = point.workload or stage.workload, Window(point.warm_up_s, point.warm_up_s + point.duration_s)
         rate, chance = offered_rate(stage, point, self._throughputs), random.Random(self._seed * 1_000 + number)
         dues = None if rate is None else arrivals(rate, window.end_s, point.arrivals, chance)
         stock = int(point.pool_tps * window.end_s) if dues is None else len(dues)
-        self._commit_all(self._population.stock(workload, stock, stage.zipf))
+        self.commit_all(self.population.stock(workload, stock, stage.zipf))
         count = CLOSED_LOOP_TRANSACTIONS_MAX if dues is None else len(dues)
-        plan = self._population.plan(workload, count, stage.zipf, point.operations, point.payload_bytes)
+        plan = self.population.plan(workload, count, stage.zipf, point.operations, point.payload_bytes)
         sample = list(islice(plan, 20))
         kind = kind_of(point.workload or stage.workload_name, point.operations)
         cluster.transaction_ms = cluster.costs.transaction_ms(kind, fmean([len(one.data) for one in sample] or [0]))
@@ -152,7 +152,7 @@ class SimulatedStage:
         self._executed += sum(row.is_done for row in rows)
         self._repair()
         unsent = [planned[row.number] for row in rows if row.sent_s == NEVER]
-        self._population.release_nonces([*unsent, *sample[len(planned) :]])
+        self.population.release_nonces([*unsent, *sample[len(planned) :]])
         return PointResult(
             **setup_fields(stage, self._n, point, planned) | {"settings": {}},  # type: ignore[arg-type]
             **client_figures(rows, window, dues is not None, dict(enumerate(one.operations for one in planned))),  # type: ignore[arg-type]
@@ -171,7 +171,7 @@ class SimulatedStage:
 
     def _run_load(self, point: Point, load: VirtualLoad, window: Window) -> list[FaultNote]:
         """Run a load with its faults until its last reply, and return when the faults happened."""
-        cluster, notes = self._cluster, list[FaultNote]()
+        cluster, notes = self.cluster, list[FaultNote]()
         for node in cluster.nodes:
             node.reset_counters()
         with self._show.bar(f"{point.name}: {point.loop} loop, {window.end_s:g} virtual s", window.end_s) as progress:
@@ -189,7 +189,7 @@ class SimulatedStage:
         return notes
 
     def _inject(self, fault: Fault) -> Sequence[int]:
-        cluster = self._cluster
+        cluster = self.cluster
         replicas = [node.engine.replica for node in cluster.nodes if node.engine is not None]
         newest = max(replicas, key=lambda replica: replica.view, default=None)
         primary = next((node.index for node in cluster.nodes if newest and node.validator == newest.primary), 0)
@@ -221,7 +221,7 @@ class SimulatedStage:
         for action in ("resume", "restart", "heal"):
             self._disturbed = set(range(self._n))
             self._inject(Fault(0, action))
-        self._cluster.transaction_ms = 0.0
+        self.cluster.transaction_ms = 0.0
         self._settle()
 
 

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 
+from msgspec.structs import replace
+
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import sign
 from p2pledger.health.consent.contracts import (
@@ -20,7 +22,7 @@ from p2pledger.health.consent.contracts import (
     actor_commit,
     sign_pop,
 )
-from p2pledger.health.identity.credentials import CredentialIssue
+from p2pledger.health.identity.credentials import CredentialIssue, Group
 from p2pledger.health.identity.directory import OrganisationRegister
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.primitives import limits
@@ -307,10 +309,29 @@ class Population:
             schema=1,
         )
 
+    def emergency_credentials(self) -> Iterator[PlannedTransaction]:
+        """Yield the credentials with which every practitioner may break the glass."""
+        valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + 30 * DAY_MS)
+        for number, organisation in enumerate(self.organisations):
+            team = Group(self._bytes(16), is_break_glass=True)
+            for persona, _ in organisation.readers:
+                issue = CredentialIssue(persona.did, "paramedic", self._bytes(32), *valid, groups=(team,))
+                yield self._signed("credential", number, organisation.sender, [issue])
+
+    def emergency(self, patient: Patient) -> PlannedTransaction:
+        """Sign a request to break the glass. Commit `emergency_credentials` first."""
+        organisation = self.organisations[patient.readers]
+        reader, sender = self.rng.choice(organisation.readers)
+        request = replace(self._request(patient, reader), basis=None, purpose="BTG", reason_commit=self._bytes(32))
+        return self._signed("access", patient.readers, sender, [request], [organisation.sender.key])
+
     def _access(self, patient: Patient) -> PlannedTransaction:
         reader, sender = self.rng.choice(self.organisations[patient.readers].readers)
+        return self._signed("access", patient.readers, sender, [self._request(patient, reader)])
+
+    def _request(self, patient: Patient, reader: PersonKeys) -> AccessRequest:
         access, scope, ephemeral = self._bytes(16), self._bytes(32), self._bytes(32)
-        request = AccessRequest(
+        return AccessRequest(
             access_id=access,
             organisation=reader.organisation,
             pid=patient.persona.did,
@@ -326,7 +347,6 @@ class Population:
             pop=sign_pop(reader.signing, self.founding.chain, ephemeral, access, scope),
             not_after_ms=Millis(self._now_ms + DAY_MS),
         )
-        return self._signed("access", patient.readers, sender, [request])
 
     def _consent(self, drawn: Patient) -> PlannedTransaction:
         patient = self._with_room(drawn)

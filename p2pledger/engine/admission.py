@@ -11,9 +11,12 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
+from p2pledger.engine.gossip import BatchPool
 from p2pledger.engine.mempool import Mempool
+from p2pledger.engine.priority import Priority, Subjects
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty
+from p2pledger.execution.priority import Urgency
 from p2pledger.execution.steps import steps_of
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.primitives import limits
@@ -48,20 +51,27 @@ class _NextBlock(Value, frozen=True):
 class Admission:
     """Checks submitted transactions against the current state, and adds the valid ones to the mempool."""
 
-    def __init__(self, founding: VerifiedGenesis, executor: Executor, mempool: Mempool) -> None:
+    def __init__(
+        self, founding: VerifiedGenesis, executor: Executor, mempool: Mempool, pool: BatchPool | None = None
+    ) -> None:
         self._chain = founding.chain
         self._executor = executor
         self.mempool = mempool
+        self._pool = BatchPool() if pool is None else pool
+        self._priority = Priority(executor)
+        self._past_limit: set[TransactionId] = set()
+        """The transactions that were let past a limit as urgent. They get a place in the reserve, or none at all."""
         self.has_seat = True
         """Whether other nodes accept batches from this node."""
         self._previewed: set[TransactionId] = set()
         self._senders: dict[AccountKey, _Sender] = {}
         self._senders_at = Height(0)
+        self._waiting_changes: tuple[object, Subjects] = (None, set())
 
     def preview(self, transaction: Transaction, now: Now) -> None:
         """Run the cheap checks on a transaction before signature verification, so that `admit` only rechecks the nonce.
 
-        Raise Rejected if a check fails, with E_BUSY if the mempool has no room.
+        Raise Rejected if a check fails, with E_BUSY if the mempool has no room and it is not urgent.
         """
         self.previewer(now)(transaction)
 
@@ -75,11 +85,55 @@ class Admission:
         return _NextBlock(application, application.decode, time_ms, executor.state)
 
     def _preview(self, block: _NextBlock, transaction: Transaction) -> None:
-        self.mempool.demand_room()
+        if self.mempool.room <= 0 and not self._pick_urgent((transaction,), block.time_ms):
+            self.mempool.demand_room()
         self._precheck(block, transaction)
         if len(self._previewed) >= PREVIEWED_MAX:  # left over from invalid signatures
             self._previewed.clear()
         self._previewed.add(transaction.id)
+
+    def pick_urgent(self, transactions: Sequence[Transaction], now: Now) -> list[Transaction]:
+        """Return those that a busy node accepts from transactions that were sent together. The others are refused.
+
+        An urgent transaction is refused too if it depends on one that this node has not accepted. Otherwise a
+        revocation would fail, and its grant would be sent again and stand.
+        """
+        return self._pick_urgent(transactions, now.wall_ms)
+
+    def _pick_urgent(self, transactions: Sequence[Transaction], time_ms: int) -> list[Transaction]:
+        priority = self._priority
+        picked: list[Transaction] = []
+        refused: list[Transaction] = []
+        changed: Subjects = set()
+        for transaction in transactions:
+            urgency = priority.urgency(transaction, time_ms)
+            if urgency is not None and self._has_place(transaction, urgency):
+                changed |= priority.changed_by(refused)
+                refused.clear()
+                if changed.isdisjoint(priority.subjects_of(transaction, urgency)):
+                    picked.append(transaction)
+                    continue
+            refused.append(transaction)
+        if len(self._past_limit) >= PREVIEWED_MAX:  # left over from invalid signatures
+            self._past_limit.clear()
+        self._past_limit.update(one.id for one in picked)
+        return picked
+
+    def _has_place(self, transaction: Transaction, urgency: Urgency) -> bool:
+        """Tell whether the reserve has room for an urgent transaction, and all that it needs exists or is pending."""
+        if not self.mempool.reserve.has_room(transaction, urgency.lane):
+            return False
+        batches = self._pool.batches.values()
+        missing = {one for one in urgency.missing if not self._priority.any_changes(batches, {one})}
+        return not missing or missing <= self._changed_by_waiting()
+
+    def _changed_by_waiting(self) -> Subjects:
+        """Return the subjects that the mempool's transactions change. A flood of requests must not compute it anew."""
+        waiting = list(self.mempool)
+        ends = (len(waiting), waiting[:1], waiting[-1:])
+        if self._waiting_changes[0] != ends:
+            self._waiting_changes = ends, self._priority.changed_by(waiting)
+        return self._waiting_changes[1]
 
     def precheck(self, transaction: Transaction, now: Now) -> None:
         """Check a transaction, except for its signatures and the room in the mempool.
@@ -172,7 +226,23 @@ class Admission:
         else:
             self._previewed.remove(transaction.id)
             self._check_nonce(transaction.body, sender)  # Execution catches any other change since the preview.
-        self.mempool.add(transaction, now.monotonic_ms, steps)
+        self.mempool.add(transaction, now.monotonic_ms, steps, self._lane_of(transaction, now))
+
+    def _lane_of(self, transaction: Transaction, now: Now) -> str | None:
+        """Return the lane in which a transaction gets a place, or None if it waits its turn. Raise Rejected(E_BUSY).
+
+        Places are taken only now that the signatures are verified, or anybody could use up another sender's.
+        """
+        urgency = self._priority.urgency(transaction, now.wall_ms)
+        if urgency is None:
+            return None
+        is_past_limit = transaction.id in self._past_limit
+        self._past_limit.discard(transaction.id)
+        if not self.mempool.reserve.has_room(transaction, urgency.lane):
+            if is_past_limit:
+                raise Rejected(Code.E_BUSY, "too many urgent transactions are undecided; try again later")
+            return None
+        return urgency.lane if is_past_limit or not urgency.missing else None
 
     def answer(self, event: Submitted, now: Now) -> Answer:
         """Try to admit each submitted transaction, and return the results."""

@@ -17,8 +17,10 @@ from p2pledger.engine.gossip import BatchPool, PooledBatch, Router, Transmission
 from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.messages import BatchAnnounce, BatchPush, BatchRequest
 from p2pledger.engine.origin_quota import OriginQuota
+from p2pledger.engine.overload import OverloadAllowance
 from p2pledger.engine.pacing import batch_pace
 from p2pledger.engine.ports import LedgerStore, PutBody
+from p2pledger.engine.priority import Priority
 from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.timers import Timers
 from p2pledger.execution import keys, validator_set
@@ -37,6 +39,9 @@ BATCHES_IN_FLIGHT_IDLE = 0
 
 BATCHES_PER_ROUND = 8
 """The most small batches that a node sends during one round across regions."""
+
+URGENT_SPACING_MS = 50
+"""The least time between a node's urgent batches, unless an ordinary batch is due. Each has a fixed cost."""
 
 Bodies = list[tuple[Batch, list[Transaction]]]
 
@@ -82,9 +87,12 @@ class Dissemination:
         """The requested batches that a block names. They are accepted even if the pool is full."""
         self._verifying: dict[BatchId, tuple[NodeId, int]] = {}
         """The origin and size of each batch that is being verified."""
-        self._overtaken: set[BatchId] = set()
-        self._sealed_ms = 0
+        self._overtaken: dict[BatchId, int] = {}
+        """Since when each waiting batch counts as passed over."""
+        self.priority = Priority(executor)
+        self._sealed_ms = self._urgent_due_ms = 0
         self._timeout_ms = founding.parameters.timeout_ms
+        self.overload = OverloadAllowance(timers, self._timeout_ms)
         self.rounds = RoundTime()
         """How long our own batches take to be ordered."""
         self.ordered_ms = 0
@@ -103,6 +111,7 @@ class Dissemination:
         self._seated |= self._voters
         self.rounds = RoundTime(charter.rules >= ADAPTIVE_FROM_VERSION)
         self._timeout_ms = charter.parameters.timeout_ms
+        self.overload.follow(self._timeout_ms)
         self._mempool.share_with(len(self._voters))
         self.pool.origins = len(self.origins)
         self.quota.follow(charter.parameters.drift_ms)
@@ -172,17 +181,41 @@ class Dissemination:
                 due_ms = min(due_ms, self._sealed_ms + self.rounds.latest_ms // BATCHES_PER_ROUND)
             is_idle = len(self._own_unordered) <= BATCHES_IN_FLIGHT_IDLE
             is_ripe = len(mempool) >= size or due_ms <= self._timers.monotonic_ms
-            if not (is_idle or is_cued or is_ripe):
+            is_urgent = bool(mempool.newly_urgent) and self._has_backlog()
+            if is_urgent:
+                due_ms = min(due_ms, self._urgent_due_ms)
+            if not (is_idle or is_cued or is_ripe or due_ms <= self._timers.monotonic_ms):
                 self._timers.at("seal", due_ms)
                 return
             if len(self._own_unordered) >= limits.ORIGIN_WINDOW // 2:
                 return
-            taken = mempool.take(limits.BATCH_TRANSACTIONS_MAX)
+            if is_urgent:
+                yield from self._seal_urgent()
+                is_cued |= is_idle
+                continue
+            mempool.newly_urgent.clear()
+            taken = mempool.take(
+                min(limits.BATCH_TRANSACTIONS_MAX, self.overload.transactions_within(self._timeout_ms // 4))
+            )
             fitting = count_fitting(self._executor.application, taken, self._executor.state)
             mempool.put_back(taken[fitting:])
             yield from self._seal(taken[:fitting])
             mempool.oldest_ms = self._sealed_ms = self._timers.monotonic_ms
         self._timers.cancel("seal")
+
+    def _has_backlog(self) -> bool:
+        return self.pool.transactions + len(self._mempool) >= limits.BACKLOG_TRANSACTIONS
+
+    def _seal_urgent(self) -> Iterator[EngineEffect]:
+        """Put the urgent transactions that may overtake the backlog into a batch. The others keep their places."""
+        mempool, now, batches = self._mempool, self._timers.now, self.pool.batches.values()
+        ahead = list(self.priority.transactions_ahead(mempool, mempool.newly_urgent, batches, now.wall_ms))
+        fitting = count_fitting(self._executor.application, ahead, self._executor.state)
+        taken = mempool.take_ahead(ahead[:fitting])
+        mempool.newly_urgent = {one.id for one in ahead[len(taken) :]}
+        self._urgent_due_ms = now.monotonic_ms + URGENT_SPACING_MS
+        if taken:
+            yield from self._seal(taken)
 
     def _seal(self, transactions: list[Transaction]) -> Iterator[EngineEffect]:
         self._sequence = max(self._sequence, self.window_of(self._me).highest) + 1
@@ -350,29 +383,35 @@ class Dissemination:
         if own_ms := [pooled.held_since_ms for pooled in ordered if pooled.is_own]:
             self.rounds.record(self.ordered_ms - max(own_ms))
         self._note_overtaken(ordered)
+        self.overload.on_block(sum(len(transactions) for _, transactions in bodies))
         for _, transactions in bodies:
             self._mempool.all_decided(transactions)
         self._mempool.block_decided(self._timers.monotonic_ms)
         self._drop_dead()
 
     def _note_overtaken(self, ordered: list[PooledBatch]) -> None:
-        """Record which waiting batches arrived before one that has just been ordered (P24)."""
-        latest = max((pooled.held_since_ms for pooled in ordered), default=0)
-        self._overtaken &= self.pool.batches.keys()
+        """Record which waiting batches arrived before all those that have just been ordered (P24).
+
+        Urgent batches overtake, but a correct primary also puts its oldest batch into every block. Nodes receive
+        batches in slightly different orders, so the time that a batch has spent in a backlog until now does not count.
+        """
+        earliest = min((pooled.held_since_ms for pooled in ordered), default=0)
+        queued_ms = self.waited_ms if self._has_backlog() else 0
+        self._overtaken = {key: since_ms for key, since_ms in self._overtaken.items() if key in self.pool}
         for pooled in self.pool.batches.values():
-            if pooled.held_since_ms >= latest:
+            if pooled.held_since_ms >= earliest:
                 break
-            self._overtaken.add(pooled.id)
+            self._overtaken.setdefault(pooled.id, pooled.held_since_ms + queued_ms)
 
     def oldest_neglected_ms(self) -> int | None:
         """Return since when the primary has neglected a batch, or None if no batch is waiting (P24).
 
-        A batch is neglected if a later one was ordered first, or while nothing is ordered at all. A backlog that is
+        A batch is neglected if a block had only later ones, or while nothing is ordered at all. A backlog that is
         processed in order is not the primary's fault.
         """
         overtaken = [pooled for key in self._overtaken if (pooled := self.pool.get(key)) is not None]
         # An origin that sends junk may have less room at the primary than here, which is not the primary's fault.
-        passed_over = [one.held_since_ms for one in overtaken if not self.pool.halvings.get(one.batch.origin)]
+        passed_over = [self._overtaken[one.id] for one in overtaken if not self.pool.halvings.get(one.batch.origin)]
         oldest = self.pool.oldest_ms()
         if oldest is not None:
             passed_over.append(max(oldest, self.ordered_ms))

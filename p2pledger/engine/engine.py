@@ -104,13 +104,14 @@ class Engine:
         self.epoch_began_ms: int | None = None
         """The monotonic time at which this node last entered a new epoch, or None if it has not since it started."""
         executor = self.executor = Executor(self.charters, rules, ledger, state)
-        self.admission = Admission(founding, executor, Mempool() if mempool is None else mempool)
+        mempool = Mempool() if mempool is None else mempool
         self._ending = EpochEndWatcher(self.charters, executor)
         # Nodes of 0.1.0 took their serials from the clock and reserved none.
         self.router = Router(self.chain, node_key, founding.names, max(ledger.reserved_serial(), now.wall_ms << 16))
         timers = self._timers = Timers(now)
-        self._batches = Dissemination(founding, node_key, self.router, ledger, executor, self.admission.mempool, timers)
-        self.pool = self._batches.pool
+        self._batches = Dissemination(founding, node_key, self.router, ledger, executor, mempool, timers)
+        self.pool, self._overload = self._batches.pool, self._batches.overload
+        self.admission = Admission(founding, executor, mempool, self.pool)
         self._account = NodeAccount(founding, node_key, executor, self.admission, timers)
         charter = self.charters.at(Height(ledger.tip() + 1))
         self.evidence = Evidence(charter, self.me, self._account, executor, timers, lambda: self.is_at_tip)
@@ -270,6 +271,7 @@ class Engine:
             return done
         done += [*self._batches.seal_due(), *self.sealing.update(), *self._proposing.build_due()]
         done += self._update_work()
+        self._overload.watch(self.pool.transactions)
         done += self._catchup.ask_range()
         done += self.flushing.due()
         done += self.lines.due()
@@ -556,6 +558,7 @@ class Engine:
         if self._timers.woke_up_late(self.replica.parameters.timeout_ms // 2):  # This node was paused (P8).
             self._reset_watches()
             self._timers.postpone("progress", self.replica.parameters.timeout_ms)
+        self._overload.on_wake_up()
         for name in self._timers.take_due():
             if name in {"progress", "retransmit"}:
                 yield from self._tell(replica_event.TimerFired(name, self._generations[name]))  # type: ignore[arg-type]

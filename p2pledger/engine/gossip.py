@@ -13,7 +13,7 @@ replayed. If the node's disk is restored from a backup, its peers send it its ow
 that.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch
@@ -246,6 +246,12 @@ class PooledBatch:
     is_own: bool = False
     steps: int = 0
     """The steps that count against its origin's share of the pool. The mempool limits those of our own batches."""
+    subjects: set[Hashable] | None = None
+    """What the batch depends on, once it is known to be urgent. `priority.py` fills this and the next two fields."""
+    classified_at: int | None = None
+    """The height at which we last asked whether it is urgent."""
+    changes: set[Hashable] | None = None
+    """The subjects that its transactions may change."""
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
 """The mempool: transactions that this node has accepted but not yet put into a batch, limited in number and size."""
 
-from collections import deque
-from collections.abc import Iterable
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
 
 from p2pledger.chain.transaction import Transaction, sender_and_nonce
 from p2pledger.primitives import limits
@@ -18,10 +18,42 @@ UNDECIDED_SHARED = 2 * limits.BLOCK_TRANSACTIONS_MAX
 """A small consortium's nodes allow their shares of this many, so that a sudden load can fill large blocks."""
 BACKLOG_LEAST = 100
 """While this many transactions stay pending, that allowance shrinks towards what the chain commits in four seconds.
-Otherwise an emergency access would keep waiting behind a queue that a slow chain needs much longer for.
+Otherwise an access would keep waiting behind a queue that a slow chain needs much longer for.
 """
 _SHARES_LEAST = 4
 _RATE_MS = 500
+
+
+class UrgentReserve:
+    """The places of the pending urgent transactions, which do not count against the mempool's limits."""
+
+    def __init__(self) -> None:
+        self._lanes: dict[tuple[AccountKey, Nonce], str] = {}
+        self._counts: Counter[AccountKey | str] = Counter()
+        """By sender and by lane."""
+
+    def __len__(self) -> int:
+        return len(self._lanes)
+
+    def has_room(self, transaction: Transaction, lane: str) -> bool:
+        """Tell whether a transaction has a place already, or both its sender and its lane have one left."""
+        return sender_and_nonce(transaction) in self._lanes or (
+            self._counts[transaction.body.sender] < limits.URGENT_PER_SENDER_MAX
+            and self._counts[lane] < limits.URGENT_PER_LANE_MAX
+        )
+
+    def take(self, transaction: Transaction, lane: str) -> None:
+        """Give a new transaction a place."""
+        self._lanes[sender_and_nonce(transaction)] = lane
+        self._counts.update((transaction.body.sender, lane))
+
+    def release(self, sender: AccountKey, nonce: Nonce) -> None:
+        """Free the place of a committed transaction, if it had one."""
+        lane = self._lanes.pop((sender, nonce), None)
+        if lane is not None:
+            self._counts.subtract((sender, lane))
+            if not self._counts[sender]:
+                del self._counts[sender]
 
 
 class Mempool:
@@ -45,6 +77,9 @@ class Mempool:
         self._rate_at_ms = 0
         self._share = self._undecided_least = self._undecided_now_max = UNDECIDED_LEAST
         self.oldest_ms = 0
+        self.reserve = UrgentReserve()
+        self.newly_urgent: set[TransactionId] = set()
+        """The urgent transactions that have not been considered for an urgent batch yet."""
 
     def limit(self, transactions_max: int, bytes_max: int) -> None:
         """Set the limits for new transactions. Those already in the mempool stay."""
@@ -59,6 +94,9 @@ class Mempool:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    def __iter__(self) -> Iterator[Transaction]:
+        return iter(self._waiting)
+
     @property
     def bytes_waiting(self) -> int:
         return self._bytes
@@ -68,11 +106,11 @@ class Mempool:
         """The number of transactions that have left in batches, and are not committed yet."""
         return max(0, len(self._taken) - len(self._waiting))
 
-    def add(self, transaction: Transaction, now_ms: int, steps: int = 0) -> bool:
+    def add(self, transaction: Transaction, now_ms: int, steps: int = 0, lane: str | None = None) -> bool:
         """Add a validated transaction. Return False if the same transaction is already pending.
 
         Raise Rejected with E_BUSY if the mempool is full, or E_NONCE if another pending transaction has the same sender
-        and nonce.
+        and nonce. Pass `lane` for an urgent transaction for which the reserve has room.
         """
         body = transaction.body
         key = (body.sender, body.nonce)
@@ -83,15 +121,16 @@ class Mempool:
             raise Rejected(
                 Code.E_NONCE, f"nonce {body.nonce} is taken by transaction {known.hex()}, which is not decided yet"
             )
-        if len(self._waiting) >= self._transactions_max or self._bytes + len(transaction.data) > self._bytes_max:
-            raise Rejected(Code.E_BUSY, f"{len(self._waiting)} transactions are already waiting; try again later")
-        if len(self._taken) >= self._undecided_max:
-            raise Rejected(Code.E_BUSY, f"{len(self._taken)} transactions are undecided; try again later")
+        if lane is None:
+            self._check_limits(transaction)
         if steps:
             if self._steps >= limits.PENDING_STEPS_MAX:  # Ordinary transactions must not queue behind contracts.
                 raise Rejected(Code.E_BUSY, f"contract calls of {self._steps} steps are undecided; try again later")
             self._metered[key] = steps
             self._steps += steps
+        if lane is not None:
+            self.reserve.take(transaction, lane)
+            self.newly_urgent.add(transaction.id)
         if not self._waiting:
             self.oldest_ms = now_ms
         self._waiting.append(transaction)
@@ -99,15 +138,21 @@ class Mempool:
         self._bytes += len(transaction.data)
         return True
 
+    def _check_limits(self, transaction: Transaction) -> None:
+        if len(self._waiting) >= self._transactions_max or self._bytes + len(transaction.data) > self._bytes_max:
+            raise Rejected(Code.E_BUSY, f"{len(self._waiting)} transactions are already waiting; try again later")
+        if len(self._taken) >= self._undecided_max:
+            raise Rejected(Code.E_BUSY, f"{len(self._taken)} transactions are undecided; try again later")
+
     @property
     def room(self) -> int:
         """How many more transactions the chain could commit soon. It is negative if the chain has slowed down."""
-        return self._undecided_now_max - len(self._taken)
+        return self._undecided_now_max - len(self._taken) + len(self.reserve)
 
     @property
     def bulk_room(self) -> int:
-        """The room for bulk submissions. A quarter is reserved for single transactions, such as emergency accesses."""
-        return self._undecided_now_max * 3 // 4 - len(self._taken)
+        """The room for bulk submissions. A quarter is reserved for single transactions, for which people wait."""
+        return self._undecided_now_max * 3 // 4 - len(self._taken) + len(self.reserve)
 
     def demand_room(self) -> None:
         """Raise Rejected(E_BUSY) if two seconds' worth of transactions are already pending.
@@ -131,10 +176,24 @@ class Mempool:
             taken.append(transaction)
         return taken
 
+    def take_ahead(self, transactions: Iterable[Transaction]) -> list[Transaction]:
+        """Remove and return as many of these waiting transactions as fit in a batch, wherever they are in the queue."""
+        taken: dict[TransactionId, Transaction] = {}
+        size = 0
+        for transaction in transactions:
+            size += len(transaction.data) + 5
+            if len(taken) == limits.BATCH_TRANSACTIONS_MAX or size > limits.BATCH_BYTES_MAX - 1024:
+                break
+            taken[transaction.id] = transaction
+            self._bytes -= len(transaction.data)
+        self._waiting = deque([one for one in self._waiting if one.id not in taken])
+        return list(taken.values())
+
     def decided(self, sender: AccountKey, nonce: Nonce) -> None:
         """Stop tracking a sender's nonce, because the chain has committed a transaction with it."""
         if self._taken.pop((sender, nonce), None) is not None:
             self._decided += 1
+            self.reserve.release(sender, nonce)
             if self._metered:
                 self._steps -= self._metered.pop((sender, nonce), 0)
 
@@ -161,6 +220,8 @@ class Mempool:
         self._waiting.clear()
         self._taken.clear()
         self._metered.clear()
+        self.reserve = UrgentReserve()
+        self.newly_urgent.clear()
         self._bytes = self._steps = 0
 
     def put_back(self, transactions: list[Transaction]) -> None:

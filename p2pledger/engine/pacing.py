@@ -6,6 +6,7 @@ with that work, and a light load is not affected. This is local policy within th
 vote depends on it.
 """
 
+from p2pledger.engine.overload import OverloadAllowance
 from p2pledger.engine.round_time import RoundTime
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height
@@ -32,6 +33,8 @@ class BlockSizeTarget:
         self._time_ms = time_ms
         self._open: dict[Height, tuple[int, int]] = {}
         """The size and time of each block that we have proposed but not executed, by ascending height."""
+        self._manageable = limits.BLOCK_TRANSACTIONS_MAX
+        """The transactions that keep this node busy for `time_ms`."""
         self._since_ms = 0
         """When the first of those blocks was built, or when its parent was executed if that was later."""
 
@@ -40,6 +43,22 @@ class BlockSizeTarget:
         """The longest that batches wait for a block to fill. It grows with the transactions in the open blocks."""
         ahead = sum(transactions for transactions, _ in self._open.values()) if self.rounds.is_adaptive else 0
         return _stretched(limits.BLOCK_DELAY_MS, 2 * ahead, limits.BLOCK_TRANSACTIONS_TARGET, self._time_ms // 2)
+
+    @property
+    def is_saturated(self) -> bool:
+        """Whether the open blocks are work enough for now.
+
+        Two full blocks keep every machine busy. More would only be a queue that urgent transactions cannot overtake,
+        unless rounds mostly wait for the network. On slow machines, one block is enough.
+        """
+        ahead = sum(transactions for transactions, _ in self._open.values())
+        is_enough = (len(self._open) >= 2 and ahead > self.transactions) or 4 * ahead > 3 * self._manageable
+        return is_enough and not self.rounds.is_mostly_waiting
+
+    def limit_by(self, overload: OverloadAllowance) -> None:
+        """Lower the target to what this node has recently managed. A new primary has no blocks of its own to go by."""
+        self._manageable = overload.transactions_within(self._time_ms)
+        self.transactions = min(self.transactions, self._manageable)
 
     def built(self, height: Height, transactions: int, now_ms: int) -> None:
         """Record that we are proposing a block."""

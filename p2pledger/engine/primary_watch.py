@@ -6,14 +6,13 @@ from p2pledger.engine.dissemination import Dissemination
 from p2pledger.engine.timers import Timers
 
 PATIENCE_TIMEOUTS = 4
-"""The number of base timeouts for which a batch may stay unordered within one view."""
+"""The number of timeouts for which a batch may stay unordered within one view."""
 
 
 class PrimaryWatch:
     """Tracks how long the current primary has left a batch unordered."""
 
     def __init__(self, replica: Replica, batches: Dissemination, timers: Timers) -> None:
-        self._patience_ms = PATIENCE_TIMEOUTS * replica.parameters.timeout_ms
         self._replica = replica
         self._batches = batches
         self._timers = timers
@@ -28,6 +27,7 @@ class PrimaryWatch:
         oldest = self._batches.oldest_neglected_ms()
         if oldest is None or not self._replica.is_active:
             return None
-        if self._timers.monotonic_ms - max(oldest, self._view_since_ms) <= self._patience_ms:
+        patience_ms = PATIENCE_TIMEOUTS * self._batches.overload.timeout_ms
+        if self._timers.monotonic_ms - max(oldest, self._view_since_ms) <= patience_ms:
             return None
         return PrimaryUnfair(self._replica.view)

@@ -187,10 +187,15 @@ def select(
     target: int = limits.BLOCK_TRANSACTIONS_MAX,
     application: Application | None = None,
     state: StateView | None = None,
+    ahead: Sequence[PooledBatch] = (),
 ) -> Selection:
-    """Choose waiting batches in order of arrival, up to `target` transactions and within the block limits."""
+    """Choose waiting batches in order of arrival, up to `target` transactions and within the block limits.
+
+    The batches in `ahead` come first, and on top of the target.
+    """
     chosen = Selection()
-    for pooled in pool.batches.values():
+    target += sum(len(pooled.transactions) for pooled in ahead)
+    for pooled in (*ahead, *pool.batches.values()):
         if not windows.admits(pooled.batch):
             continue
         count, size = len(pooled.transactions), len(pooled.data)

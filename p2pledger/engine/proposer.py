@@ -25,6 +25,7 @@ from p2pledger.engine.proposals import (
 from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.sealing import SealPolicy
 from p2pledger.engine.timers import Timers
+from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BlockHash, Height
 
 Tell = Callable[[replica_event.Event], Iterator[EngineEffect]]
@@ -59,7 +60,9 @@ class Proposer:
         self._quiet: tuple[Height, int] | None = None
         """The last executed height and the time since which the chain has been idle. None before the first check."""
         rounds = RoundTime(replica.charter.rules >= ADAPTIVE_FROM_VERSION)
-        self._pace = BlockSizeTarget(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT, rounds)
+        # Backups refuse a block that they get to later than the drift, however long the timeout is (P3).
+        limit_ms = min(replica.parameters.timeout_ms, max(replica.parameters.drift_ms // 4, limits.TIMEOUT_MS_DEFAULT))
+        self._pace = BlockSizeTarget(limit_ms // PARTS_OF_TIMEOUT, rounds)
         self._selected: tuple[tuple[BlockHash, Height, int], Selection] | None = None
         """The last selection of batches and its inputs, cached because every event asks for it."""
 
@@ -167,6 +170,9 @@ class Proposer:
             return
         now_ms = self._timers.monotonic_ms
         self._pace.executed(executed, now_ms)
+        self._pace.limit_by(self._batches.overload)
+        if self._pace.is_saturated:
+            return
         chosen = self._select(parent)
         if chosen is None:
             return
@@ -205,11 +211,19 @@ class Proposer:
             if windows is None:
                 return None
             is_last = ended_by(Height(parent.height + 1), self._executor) is not None
-            target, application = self._pace.transactions, self._executor.application
-            pool, state = self._batches.pool, self._executor.state
-            chosen = Selection() if is_last else select(pool, windows, target, application, state)
-            self._selected = made_from, chosen
+            self._selected = made_from, Selection() if is_last else self._select_urgent_first(windows)
         return self._selected[1]
+
+    def _select_urgent_first(self, windows: OriginWindows) -> Selection:
+        """Choose batches in order of arrival. If that leaves some behind, let the urgent ones go first."""
+        pool, target, executor = self._batches.pool, self._pace.transactions, self._executor
+        waiting = [one for one in pool.batches.values() if windows.admits(one.batch)]
+        in_order = select(pool, windows.copied(), target, executor.application, executor.state)
+        if len(in_order.batches) >= len(waiting):
+            return in_order
+        ahead = self._batches.priority.batches_ahead(waiting, self._timers.now.wall_ms)
+        chosen = select(pool, windows, target, executor.application, executor.state, ahead) if ahead else in_order
+        return chosen if any(one is waiting[0] for one in chosen.batches) else in_order  # P24
 
     def wants_empty_block(self) -> bool:
         """Tell whether an empty block is needed to end an epoch, to publish roots or as a heartbeat (P15)."""

@@ -30,6 +30,12 @@ class RoundTime:
         self.fastest_ms = None
 
     @property
+    def is_mostly_waiting(self) -> bool:
+        """Whether even the fastest round is slow, and takes a third of the latest one or more."""
+        fastest_ms = self.fastest_ms or 0
+        return fastest_ms >= DISTANT_MS and self.latest_ms <= 3 * fastest_ms
+
+    @property
     def is_network_bound(self) -> bool:
         """Whether even the fastest round is slow, and the present load adds less than half to it."""
         fastest_ms = self.fastest_ms or 0

@@ -34,6 +34,11 @@ class Timers:
         if name in self._deadlines:
             self.after(name, delay_ms)
 
+    def extend(self, name: str, by_ms: int) -> None:
+        """Move an existing deadline back by `by_ms`. Do nothing if it is not set."""
+        if name in self._deadlines:
+            self._deadlines[name] += by_ms
+
     def woke_up_late(self, by_ms: int) -> bool:
         """Tell whether this wake-up is more than `by_ms` late although the previous one was on time.
 

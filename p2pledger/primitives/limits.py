@@ -51,6 +51,15 @@ ORIGIN_WINDOW = 1024
 tracks the node's batch sequence numbers.
 """
 
+BACKLOG_TRANSACTIONS = BLOCK_TRANSACTIONS_LEAST
+"""This many pending transactions are a backlog. Fewer fit in the next block, so none needs to overtake another."""
+URGENT_PER_SENDER_MAX = 64
+"""The pending urgent transactions of one sender that get priority: more than the patients of a ward."""
+URGENT_PER_LANE_MAX = 500
+"""The pending urgent transactions of one kind that a node accepts on top of its ordinary ones."""
+URGENT_BLOCK_TRANSACTIONS_MAX = 500
+"""The most transactions in a block that overtake the backlog. The block has its usual share of the backlog too."""
+
 VIEWS_AHEAD_MAX = 8
 """Votes are kept for at most this many views above our own (P23)."""
 

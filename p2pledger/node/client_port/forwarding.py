@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
-from p2pledger.chain.transaction import Transaction
+from p2pledger.chain.transaction import Transaction, parse_each
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.engine.messages import ForwardAnswer, ForwardRefusal, ForwardRequest
@@ -164,10 +164,11 @@ class Forwarding:
                 self.send(node, encode(ForwardAnswer(request.serial, tuple(refusals))))
 
         is_full = self._under_way[node] + undecided > UNDER_WAY_MAX
+        urgent = self._urgent_in(request) if is_full and self._under_way[node] < 2 * UNDER_WAY_MAX else set()
         self._under_way[node] += undecided
         for place, data in enumerate(request.transactions):
             try:
-                if is_full:
+                if is_full and data not in urgent:
                     raise Rejected(
                         Code.E_BUSY,
                         f"the limit of {UNDER_WAY_MAX} pending transactions for this observer is reached; try again "
@@ -176,6 +177,10 @@ class Forwarding:
                 take_in(Submit(0, data), partial(decided, place))
             except Rejected as refusal:
                 decided(place, refusal)
+
+    def _urgent_in(self, request: ForwardRequest) -> set[bytes]:
+        transactions = [*filter(None, parse_each(request.transactions))]
+        return {one.data for one in self.engine.admission.pick_urgent(transactions, self.now())}
 
 
 def _parts(transactions: Sequence[bytes]) -> list[tuple[int, list[bytes]]]:

@@ -7,9 +7,9 @@ request is called its place.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import zip_longest
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from p2pledger.chain.receipt import Executed
@@ -22,6 +22,7 @@ from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Answered, Driver
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.verifier import Submission, groups
+from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 SUBMISSIONS_MAX = 4_000
 """With this many unverified transactions queued, the node answers E_BUSY."""
+URGENT_EXTRA = 2 * limits.URGENT_PER_LANE_MAX
+"""Urgent transactions may exceed that, and the limits below, by this many."""
 BULK_MAX = 40_000
 """The maximum number of pending transactions across all bulk requests. It is half of the node's overall limit on
 pending transactions.
@@ -121,6 +124,9 @@ class SubmissionHandler:
     def _hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         (self._forward or self._driver.hand_in)(transactions, answered)
 
+    def _pick_urgent(self, transactions: Sequence[Transaction | None]) -> list[Transaction]:
+        return self._engine.admission.pick_urgent([*filter(None, transactions)], self._driver.now)
+
     # Single transactions
 
     def take_one(self, request: ledger_api.Submit, decided: Decided) -> None:
@@ -132,7 +138,8 @@ class SubmissionHandler:
         driver = self._driver
         try:
             transaction = self._previewed(request.transaction)
-            if driver.verifier.submissions_waiting >= SUBMISSIONS_MAX:
+            beyond = driver.verifier.submissions_waiting - SUBMISSIONS_MAX
+            if beyond >= URGENT_EXTRA or (beyond >= 0 and not self._pick_urgent([transaction])):
                 raise _too_many(SUBMISSIONS_MAX)
         except Rejected as refusal:
             self._metrics.admission_rejected[refusal.code].inc()
@@ -186,13 +193,12 @@ class SubmissionHandler:
 
         Each of the others is refused, duplicates an earlier place, or is already in a block.
         """
-        room, preview = self._room(bulk.session), self._engine.admission.previewer(self._driver.now)
+        preview = self._engine.admission.previewer(self._driver.now)
         fresh: dict[int, Transaction] = {}
         first: dict[bytes, int] = {}
-        for place, (data, parsed) in enumerate(zip_longest(transactions, parse_each(transactions[: max(0, room)]))):
-            if len(bulk.open) >= room:  # refuse the rest before spending any work on it
-                self._refuse_rest(bulk, range(place, len(transactions)), _too_many(room))
-                break
+        all_parsed = parse_each(transactions)
+        for place in self._places_with_room(bulk, all_parsed):
+            data, parsed = transactions[place], all_parsed[place]
             transaction = None
             try:
                 transaction = parsed or parse(data)
@@ -208,6 +214,29 @@ class SubmissionHandler:
                 fresh[place] = transaction
         return fresh
 
+    def _places_with_room(self, bulk: _Bulk, transactions: Sequence[Transaction | None]) -> Iterator[int]:
+        """Yield places until the room is used up, and then those of urgent transactions. Refuse the others."""
+        room, place = self._room(bulk.session), 0
+        while place < len(transactions) and len(bulk.open) < room:
+            yield place
+            place += 1
+        if place == len(transactions):
+            return
+        extra = self._urgent_room(bulk.session) - len(bulk.open)
+        urgent = {one.data for one in self._pick_urgent(transactions[place:])[:extra]} if extra > 0 else set()
+        is_urgent = {at: one is not None and one.data in urgent for at, one in enumerate(transactions[place:], place)}
+        self._refuse_rest(bulk, [*filterfalse(is_urgent.get, is_urgent)], _too_many(room))
+        yield from filter(is_urgent.get, is_urgent)
+
+    def _urgent_room(self, session: Session) -> int:
+        carrier = session.connection
+        of_session = BULK_OF_STRANGER_MAX if carrier.role == STRANGER else BULK_OF_SESSION_MAX + URGENT_EXTRA
+        return min(
+            of_session - self._under_way[carrier],
+            BULK_MAX + URGENT_EXTRA - self._all_under_way,
+            SUBMISSIONS_MAX + URGENT_EXTRA - self._driver.verifier.submissions_waiting,
+        )
+
     def _room(self, session: Session) -> int:
         carrier = session.connection
         of_session = BULK_OF_STRANGER_MAX if carrier.role == STRANGER else BULK_OF_SESSION_MAX
@@ -218,7 +247,7 @@ class SubmissionHandler:
             most - self._driver.verifier.submissions_waiting,
         )
 
-    def _refuse_rest(self, bulk: _Bulk, places: range, refusal: Rejected) -> None:
+    def _refuse_rest(self, bulk: _Bulk, places: Sequence[int], refusal: Rejected) -> None:
         for place in places:
             bulk.refuse(place, refusal)
         self._metrics.admission_rejected[refusal.code].inc(len(places))

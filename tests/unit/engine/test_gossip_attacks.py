@@ -157,8 +157,8 @@ def test_an_old_relay_is_not_carried_again(relayed: tuple[Graph, Relay], without
 @pytest.mark.parametrize(
     ("check", "pool"),
     [
-        (Check(Mempool.add, "if len(self._waiting) >= self._transactions_max or"), {"transactions_max": 5}),
-        (Check(Mempool.add, "self._bytes + len(transaction.data) > self._bytes_max"), {"bytes_max": 1_000}),
+        (Check(Mempool._check_limits, "if len(self._waiting) >= self._transactions_max or"), {"transactions_max": 5}),
+        (Check(Mempool._check_limits, "self._bytes + len(transaction.data) > self._bytes_max"), {"bytes_max": 1_000}),
     ],
     ids=["transactions", "bytes"],
 )
@@ -190,7 +190,7 @@ def test_sealed_transactions_are_bounded_until_the_chain_has_decided(without: Wi
             mempool.take(1)
         return len(mempool._taken)
 
-    with without(Mempool.add, "if len(self._taken) >= self._undecided_max"):
+    with without(Mempool._check_limits, "if len(self._taken) >= self._undecided_max"):
         assert undecided() == 50
     assert undecided() == 4
 

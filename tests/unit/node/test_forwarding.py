@@ -11,6 +11,7 @@ from p2pledger.node.client_port.forwarding import ANSWER_MS, LINKING_MS, UNDER_W
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId, TransactionId
+from tests.unit.node.counter import transaction
 
 SOURCE, OBSERVER = NodeId(bytes([1]) * 32), NodeId(bytes([2]) * 32)
 
@@ -102,6 +103,11 @@ def test_an_observer_hears_what_becomes_of_each() -> None:
     later[1](Rejected(Code.E_NONCE, "used"))
     refusals = (ForwardRefusal(1, Code.E_FORMAT, "no transaction"), ForwardRefusal(2, Code.E_NONCE, "used"))
     assert line.sent == [(OBSERVER, ForwardAnswer(2, refusals))]
+    urgent = transaction(1)
+    line.node.engine.admission = SimpleNamespace(pick_urgent=lambda parsed, now: parsed)
     for serial in range(UNDER_WAY_MAX // limits.BATCH_TRANSACTIONS_MAX + 1):
         line.node.serve(OBSERVER, ForwardRequest(serial, (b"a",) * limits.BATCH_TRANSACTIONS_MAX), take_in)
     assert {refusal.code for refusal in line.sent[-1][1].refusals} == {Code.E_BUSY}
+    line.node.serve(OBSERVER, ForwardRequest(9, (urgent, *(b"a",) * UNDER_WAY_MAX)), take_in)
+    later[2](Accepted(0, TransactionId(bytes(32))))
+    assert [refusal.place for refusal in line.sent[-1][1].refusals] == list(range(1, UNDER_WAY_MAX + 1))
