@@ -627,6 +627,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "gateway.http.limits": ("http.memory",),
     "gateway.http.middleware": ("gateway.api.middleware",),
     "gateway.http.server": ("http.server",),
+    "http.outgoing_settings": ("network.outgoing_settings",),
     "gateway.http.transport": ("http.transport",),
     "gateway.http.websocket": ("http.websocket",),
     "gateway.ips": ("gateway.api.responses.ips", "gateway.operations.summary_sections"),

@@ -108,6 +108,12 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The vault service does not answer on its ops port. Readers cannot fetch records from it, and other custodians cannot store replicas.
+      - alert: P2PLedgerDoctorFinding
+        expr: p2pledger_doctor_findings > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: A check of this member's services, records or chain fails. Run 'p2pledger doctor', which names the cause and what to do.
       - alert: P2PLedgerEnrolmentHeld
         expr: p2pledger_vault_enrolment_held > 0
         for: 5m

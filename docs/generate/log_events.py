@@ -26,6 +26,8 @@ _DAEMONS = (
     "medicines",
     "scim",
     "service",
+    "hospital",
+    "cli/services",
     "store",
     "api",
 )

@@ -8,6 +8,7 @@ from prometheus_client.registry import Collector
 from docs.generate import source
 from docs.generate.markdown import one_line, table
 from p2pledger.custodian.daemon import VaultMetrics
+from p2pledger.hospital.findings import FindingsMetric
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.service.jobs import JobBoard
@@ -19,7 +20,7 @@ def page() -> list[str]:
     """List the metrics of node, vault service, gateway and HTTP API."""
     node = make_metrics()
     node.node_info.labels("", "", "")  # A metric shows its labels only once it has a sample.
-    vault = list(_rows(VaultMetrics(ClientCounters(), lambda: 0)))
+    vault = [*_rows(VaultMetrics(ClientCounters(), lambda: 0)), *_rows(FindingsMetric())]
     return [
         "# Metrics",
         "Each daemon serves Prometheus metrics at `/metrics` on its ops port, which listens on loopback only. "

@@ -19,8 +19,10 @@ def node_page() -> list[str]:
     """Describe `config.toml`."""
     return [
         "# Node settings",
-        "A node reads `config.toml` in its home directory. A flag overrides an environment variable, which overrides "
-        "the file. The variable for `p2p.listen` is `P2PLEDGER_P2P__LISTEN`, and so on. An unknown setting is an "
+        "A node and its member's services read `config.toml` in the home directory. "
+        "A flag overrides an environment variable, which overrides "
+        "the file. The variable for `p2p.listen` is `P2PLEDGER_P2P__LISTEN`, and so on. A list is written as JSON, "
+        "and so is a whole section without fixed keys, as in `P2PLEDGER_GATEWAY__JSON`. An unknown setting is an "
         f"error. {_UNITS}",
         "Settings affect only this node. What all nodes must agree on is in the "
         "[genesis parameters](genesis-parameters.md).",
@@ -32,7 +34,9 @@ def gateway_page() -> list[str]:
     """Describe `gateway.toml`."""
     return [
         "# Gateway settings",
-        "The FHIR gateway reads `gateway.toml` in its folder, which `p2pledger gateway init` creates. Paths are "
+        "The FHIR gateway reads `gateway.toml` in its folder, which `p2pledger member setup` writes from the "
+        "section `[gateway]` of `config.toml`. There, `[overlay]` becomes `[gateway.overlay]`, and so on; `[tokens]` "
+        "and `[ledger]` are derived. A file from `p2pledger gateway init` is edited directly. Paths are "
         f"relative to that folder. An unknown setting is an error. {_UNITS}",
         *_section(_shape(GatewayConfig), ()),
     ]
@@ -94,6 +98,8 @@ def _allowed(shape: shapes.Type) -> str:
             return f"table of {_allowed(shape.value_type)}"
         case shapes.UnionType():
             return " or ".join(_allowed(one) for one in shape.types if not isinstance(one, shapes.NoneType))
+        case shapes.AnyType():
+            return "settings"
         case shapes.BoolType():
             return "`true`, `false`"
         case shapes.StrType():

@@ -21,7 +21,7 @@ WRONG_DAYS, NOTE_DAYS = 7, 21
 _DAY_MS = 86_400_000
 _CONNECT_S = 3.0
 _FILE_BYTES_MAX = 1024 * 1024
-_RENEW = "renew it, for example with 'certbot renew', and restart the server"
+_RENEW = "renew it, for example with 'certbot renew'; a proxy must then reload it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +52,11 @@ def expiry_of(place: str) -> Expiry:
     except (ValueError, x509.InvalidVersion):
         return Expiry(place, failure="is neither a PEM file with certificates nor https://HOST[:PORT]")
     return Expiry(place, int(min(one.not_valid_after_utc for one in chain).timestamp()) * 1000)
+
+
+def expiry_in(place: str, certificate: bytes) -> Expiry:
+    """Read the expiry of a certificate, in DER, that a server has presented."""
+    return Expiry(place, int(x509.load_der_x509_certificate(certificate).not_valid_after_utc.timestamp()) * 1000)
 
 
 def expiry_findings(found: Sequence[Expiry], member: str | None, now_ms: int) -> Iterator[tuple[bool, DoctorFinding]]:

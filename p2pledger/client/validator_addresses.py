@@ -6,13 +6,15 @@ configuration gives it.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
 import trio
 
+from p2pledger.chain.address_book import AddressBook
 from p2pledger.chain.addresses import Endpoint
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.validators import Validator
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, Asker
@@ -50,6 +52,20 @@ async def unlisted_validators(asker: Asker, unreachable: Collection[Node] = ()) 
         Node(endpoint.host, endpoint.port, key, asker.epochs.names.get(key, ""))
         for key in sorted(seat.node for seat in wanted)
         if (endpoint := found.get(key)) is not None and may_dial(endpoint, (node.host for node in asker.nodes))
+    ]
+
+
+def with_published_validators(nodes: Sequence[Node], book: AddressBook, charters: EpochConfigs) -> list[Node]:
+    """Return `nodes`, followed by the other validators that have a client address in an address book."""
+    known, validators = {node.key for node in nodes}, charters.newest.validators
+    others = (one for one in book.contacts if one.node not in known and validators.of_node(one.node))
+    return [
+        *nodes,
+        *(
+            Node(at.host, at.port, one.node, one.name)
+            for one in others
+            if (at := one.addresses.client) and may_dial(at, (node.host for node in nodes))
+        ),
     ]
 
 

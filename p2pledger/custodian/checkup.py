@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 from p2pledger.client.doctor import DoctorFinding
+from p2pledger.client.expiry import Expiry
 
 
 @dataclass(slots=True)
@@ -14,6 +15,9 @@ class Checkup:
     remarks: list[DoctorFinding] = field(default_factory=list)
     summary: dict[str, str] = field(default_factory=dict)
     """Lines for the head of the report, by label. The labels are also keys of its JSON form."""
+    certificates: list[Expiry] = field(default_factory=list)
+    check: str = ""
+    """The name of the check, which labels its findings in the report and in the metric."""
 
     def fail(self, reason: str, remedy: str) -> None:
         """Report a problem that makes `doctor` fail."""

@@ -26,6 +26,7 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.fresh import fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.erasure_recheck import ErasureRepeater
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.index_keeper import IndexKeeper
@@ -45,7 +46,7 @@ from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.config import UNLISTED, Address
+from p2pledger.node.config import UNLISTED, Address, Config
 from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
@@ -147,7 +148,7 @@ def holders_of(home: Home) -> list[VaultAddress]:
 
 def _holders(home: Home) -> Iterator[tuple[NodeId, Address, Contact | None]]:
     """Yield the current node key, the address and the member of each entry in `vault.replicas`."""
-    book, charters = _members(home)
+    book, charters = cached_members(home)
     current = book.owners(charters)
     owners = {seat.node: seat.organisation for seat in charters.seats} | current
     for node, address in replace(home, known=book).vault_replicas().items():
@@ -156,7 +157,7 @@ def _holders(home: Home) -> Iterator[tuple[NodeId, Address, Contact | None]]:
         yield node if member is None or node in current else member.node, address, member
 
 
-def _members(home: Home) -> tuple[AddressBook, EpochConfigs]:
+def cached_members(home: Home) -> tuple[AddressBook, EpochConfigs]:
     """Read what the caches in the home directory say about the members now."""
     charters = Epochs(home.founding, home.layout.passages).charters
     cached = read_address_book(home.layout.address_book, home.founding)
@@ -177,7 +178,7 @@ def custodians(home: Home) -> dict[NodeId, Bytes16]:
 
     An organisation that has no validator counts with its last node, or with the node that it has published.
     """
-    book, charters = _members(home)
+    book, charters = cached_members(home)
     return book.owners(charters)
 
 
@@ -201,6 +202,12 @@ def gateways_of(setting: str, named: Mapping[str, str]) -> frozenset[AccountKey]
             raise ConfigError(f"{setting}.{name} = {key!r} is not an account key of 64 hexadecimal digits")
         found.add(AccountKey(bytes.fromhex(key)))
     return frozenset(found)
+
+
+def partner_keys(config: Config) -> frozenset[AccountKey]:
+    """Return the keys of other organisations' gateways and consoles. Raises ConfigError."""
+    listed = {f"{name}.keys[{at}]": key for name, one in config.partners.items() for at, key in enumerate(one.keys)}
+    return gateways_of("vault.partners", config.vault.partners) | gateways_of("partners", listed)
 
 
 def replicas_of(home: Home, vault: Vault) -> Replicas:
@@ -256,6 +263,7 @@ class VaultProcess:
         self._gathering = trio.Semaphore(FETCHES_MAX)
         settings, house = home.config.vault, home.card.organisation
         own, custodian = gateways_of("vault.gateways", settings.gateways), custodian_of(home)
+        own |= {AccountKey(console_key(custodian).public)}
         layout, staff = home.layout, home.layout.root / settings.staff
         self._dispatcher = CustodianDispatcher(
             lambda: node.ledger,
@@ -270,7 +278,7 @@ class VaultProcess:
             settings.shared_systems,
         )
         self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
-        gateways = own | gateways_of("vault.partners", settings.partners)
+        gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._restores = RestoreWatcher(lambda: node.ledger, home, tables)
         self._briefers = {
@@ -349,7 +357,7 @@ class VaultProcess:
                 for place, briefer in self._briefers.items()
             ],
         }
-        if not self.home.config.vault.gateways:
+        if not self.home.config.has_staff_readers:
             del jobs["emergency openings"], jobs["staff checks"]
         return {name: tasks for name, tasks in jobs.items() if tasks}
 
@@ -368,7 +376,7 @@ class VaultProcess:
 
     def reload_members(self) -> None:
         """Reload the members' keys and addresses from the caches in the home directory."""
-        self._node.follow_addresses(_members(self.home)[0])
+        self._node.follow_addresses(cached_members(self.home)[0])
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
         self.replicas.holders = tuple(holders_of(self.home))

@@ -118,7 +118,7 @@ async def returned_parts(ledger: LedgerClient, home: Home, vault: Vault) -> list
             vault, [one for one in erased if one.batch_id not in pending and vault.has_batch(one.batch_id)]
         )[1]
 
-    return await trio.to_thread.run_sync(look_up)
+    return await trio.to_thread.run_sync(look_up, abandon_on_cancel=True)
 
 
 async def _erased(ledger: LedgerClient, home: Home, batches: Collection[bytes]) -> list[ErasedPart]:

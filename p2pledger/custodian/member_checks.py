@@ -1,6 +1,8 @@
 """The checks that `p2pledger doctor` runs on its own member. `client/doctor.py` diagnoses the chain."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
+
+import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.address_checks import check_addresses
@@ -12,12 +14,15 @@ from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
 from p2pledger.custodian.store_checks import check_store
 from p2pledger.node.home.home import Home
+from p2pledger.primitives.errors import P2PLedgerError
 
 MemberCheck = Callable[[Home, LedgerClient | None, int], Awaitable[Checkup]]
 """Checks a home at a time in milliseconds. It gets no client while the chain cannot be asked, and the home may lack the
-organisation's keys. A check limits its own waiting, and reports its failures instead of raising them.
+organisation's keys. All checks run at once, and each is cancelled after `CHECK_S_MAX`, so its threads need
+`abandon_on_cancel`.
 """
 
+CHECK_S_MAX = 45.0
 CHECKS: tuple[MemberCheck, ...] = (
     check_shares,
     check_store,
@@ -32,10 +37,26 @@ _NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, ch
 """The checks that are left to the node's home, if this is a further machine's folder."""
 
 
-async def check_member(home: Home, ledger: LedgerClient | None, now_ms: int) -> list[Checkup]:
-    """Run all checks, in the order in which `doctor` shows their results."""
-    return [
-        await check(home, ledger, now_ms)
-        for check in CHECKS
-        if not (home.config.vault.own_node and check in _NEED_NODE)
-    ]
+async def check_member(
+    home: Home, ledger: LedgerClient | None, now_ms: int, further: Iterable[tuple[str, MemberCheck]] = ()
+) -> list[Checkup]:
+    """Run these checks and the `further` ones, and return their results in the order in which `doctor` shows them."""
+    own = [check for check in CHECKS if not (home.config.vault.own_node and check in _NEED_NODE)]
+    checks = [*((check.__name__.removeprefix("check_"), check) for check in own), *further]
+    results = [Checkup(home.card.name) for _ in checks]
+
+    async def run(place: int, name: str, check: MemberCheck) -> None:
+        try:
+            with trio.fail_after(CHECK_S_MAX):
+                results[place] = await check(home, ledger, now_ms)
+        except trio.TooSlowError:
+            remedy = "look for a disk, a database or a bucket that hangs"
+            results[place].fail(f"the check '{name}' got no answer within {CHECK_S_MAX:g} s", remedy)
+        except (P2PLedgerError, OSError) as error:
+            results[place].fail(f"the check '{name}' cannot be made: {error}", "correct that, and run it again")
+        results[place].check = name
+
+    async with trio.open_nursery() as nursery:
+        for place, (name, check) in enumerate(checks):
+            nursery.start_soon(run, place, name, check)
+    return results

@@ -22,6 +22,7 @@ from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.client.nonces import Lane
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.client.validator_addresses import with_published_validators
 from p2pledger.custodian.account_key import SharedKey, fetch_key, key_in_folder
 from p2pledger.custodian.service.database import Tables, custodian_of, open_tables
 from p2pledger.custodian.trusted_ledger import TrustedLedger
@@ -94,7 +95,12 @@ class OwnNode:
         return self._ledger
 
     def follow_addresses(self, book: AddressBook) -> None:
-        """Use the members' published addresses wherever those in `vault.nodes` fail."""
+        """Use the members' published addresses wherever those in `vault.nodes` fail, or a hospital lists none."""
+        if self.home.config.is_hospital and not self.home.config.vault.nodes:
+            own = NodeAddress(*self.home.config.client_listen.local, self.home.node)
+            if (found := with_published_validators([own], book, self.epochs.charters)[1:]) != self._others:
+                self._others, self._ledger = found, None
+            return
         published = {one.node: (at.host, at.port) for one in book.contacts if (at := one.addresses.client)}
         moved = {node.key for node in self._others if published.get(node.key) != (node.host, node.port)}
         others = [

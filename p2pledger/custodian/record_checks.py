@@ -42,15 +42,15 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
     if ledger is not None:
         await _check_on_chain(health, home, ledger)
     try:
-        roots = await trio.to_thread.run_sync(partial(committed_roots, home, SAMPLE)) or {}
-        if roots or home.config.vault.gateways:
+        roots = await trio.to_thread.run_sync(partial(committed_roots, home, SAMPLE), abandon_on_cancel=True) or {}
+        if roots or home.config.has_staff_readers:
             await _check_service(health, home)
             if not home.config.vault.own_node:  # Backups are made in the node's home.
                 _check_backups(health, home, now_ms)
         if roots:
             await _check_vault(health, home, roots)
         elif home.config.vault.store:  # There is no record to open yet, so list the bucket to see that it exists.
-            await trio.to_thread.run_sync(lambda: list(own_store(home).batches()))
+            await trio.to_thread.run_sync(lambda: list(own_store(home).batches()), abandon_on_cancel=True)
     except UnusableStore as error:
         health.fail(
             f"its vault cannot be checked: {error}", "repair that store first, then run 'p2pledger doctor' again"
@@ -147,7 +147,14 @@ async def _check_service(health: Checkup, home: Home) -> None:
 def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
     sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
     days = (now_ms - sets[-1].created_ms) // _DAY_MS if sets else None
-    if days is None or days > BACKUP_DAYS_MAX:
+    if home.config.backup.to:
+        since_ms = sets[-1].created_ms if sets else int(home.layout.card.stat().st_mtime * 1000)
+        if now_ms - since_ms > 2 * _DAY_MS:
+            remedy = "run 'p2pledger member backup', and read the log of p2pledger-backup"
+            health.fail("the nightly backup has not been made for more than two days", remedy)
+        elif not sets:
+            health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
+    elif days is None or days > BACKUP_DAYS_MAX:
         reason = "its vault has no backup" if days is None else f"its vault's newest backup is {days} days old"
         health.note(reason, "run 'p2pledger member backup --to FOLDER' every day")
 
@@ -155,7 +162,7 @@ def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
 async def _check_vault(health: Checkup, home: Home, roots: Mapping[bytes, bytes]) -> None:
     vault = Vault(own_store(home), home.office().box)
     try:
-        objects = await trio.to_thread.run_sync(lambda: list(_opened_objects(vault, roots)))
+        objects = await trio.to_thread.run_sync(lambda: list(_opened_objects(vault, roots)), abandon_on_cancel=True)
     except Rejected as error:
         remedy = "run 'p2pledger vault audit', then 'vault repair --restore' or 'vault backup restore'"
         health.fail(f"a record that the chain lists cannot be opened: {error.detail}", remedy)

@@ -59,12 +59,14 @@ async def check_release(home: Home, ledger: LedgerClient | None, now_ms: int) ->
 
 
 async def _check(checkup: Checkup, home: Home, ledger: LedgerClient) -> None:
-    if not await trio.to_thread.run_sync(partial(committed_roots, home, 1)):
+    if not await trio.to_thread.run_sync(partial(committed_roots, home, 1), abandon_on_cancel=True):
         return
     counts = await share_counts(ledger)
     most = BATCHES_AFTER_LOSS if counts is not None and any(one.is_lost for one in counts.counts) else BATCHES
     tested = set[tuple[int, int]]()
-    for manifest, entry, capsule in await trio.to_thread.run_sync(lambda: list(_sample(home, most))):
+    for manifest, entry, capsule in await trio.to_thread.run_sync(
+        lambda: list(_sample(home, most)), abandon_on_cancel=True
+    ):
         secret = manifest.key_epoch, read_capsule(capsule).table if manifest.key_epoch == ONE_TIME_EPOCH else 0
         if secret in tested or not await _is_current(ledger, manifest, entry):
             continue

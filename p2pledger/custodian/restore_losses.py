@@ -224,12 +224,12 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
         tables = tables_of(home)
         if ledger is not None:
             await compare_if_restored(ledger, home, tables)
-        if await trio.to_thread.run_sync(is_uncompared, tables):
+        if await trio.to_thread.run_sync(is_uncompared, tables, abandon_on_cancel=True):
             health.fail("it was restored, and enrols nobody until it has been compared with the chain", _LATER)
             return health
-        losses = await trio.to_thread.run_sync(counted_losses, home, tables, now_ms)
-        restores = await trio.to_thread.run_sync(open_restores, tables)
-        has_identifiers = await trio.to_thread.run_sync(tables.count, NAMES) > 0
+        losses = await trio.to_thread.run_sync(counted_losses, home, tables, now_ms, abandon_on_cancel=True)
+        restores = await trio.to_thread.run_sync(open_restores, tables, abandon_on_cancel=True)
+        has_identifiers = await trio.to_thread.run_sync(tables.count, NAMES, abandon_on_cancel=True) > 0
     except (P2PLedgerError, trio.TooSlowError, OSError) as error:
         health.fail(f"its patients cannot be compared with the chain: {error}", _LATER)
         return health

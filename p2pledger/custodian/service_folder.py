@@ -4,10 +4,9 @@ It has the keys with which they prove themselves, sign and decrypt. It has nothi
 a record's key: no consensus key, key shares or deposit keys. The setting `vault.own_node` marks it.
 """
 
-import json
 import os
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -17,12 +16,26 @@ from msgspec import to_builtins
 from p2pledger.custodian.account_key import current_account
 from p2pledger.node.config import Address, Config
 from p2pledger.node.home.home import Home, Layout, write_new
+from p2pledger.node.settings_editor import toml_text
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.storage.files import make_folder, sync_folder
 from p2pledger.store.marker import MARKER
 
-_SECTIONS = ("vault", "adt", "store")
-_FURTHER = (("node", "log_level"), ("node", "log_format"), ("ops", "allow_remote"))
+_SECTIONS = (
+    "vault",
+    "adt",
+    "store",
+    "hospital",
+    "gateway",
+    "portal",
+    "staff",
+    "notices",
+    "scim",
+    "partners",
+    "outgoing",
+)
+_FURTHER = (("node", "log_level"), ("node", "log_format"), ("ops", "allow_remote"), ("ops", "doctor_every_s"))
+_HEADER = "# The services of a member whose node runs on another machine. Keep these settings equal on all machines.\n"
 
 
 def make_service_folder(home: Home, target: Path, nodes: Sequence[Address]) -> Home:
@@ -65,13 +78,15 @@ def _write(home: Home, layout: Layout, nodes: Sequence[Address]) -> None:
             make_folder(copy.parent)
             write_new(copy, path.read_bytes(), 0o600)
             shutil.copymode(path, copy)
-    write_new(layout.config, "".join(_toml(_settings(home, nodes))).encode(), 0o600)
+    write_new(layout.config, (_HEADER + toml_text(_settings(home, nodes))).encode(), 0o600)
 
 
 def _named_in_settings(home: Home) -> Iterator[Path]:
     """Yield the files in the home that the services' settings name by a relative path."""
     config = home.config
-    for name in dict.fromkeys((config.store.password_file, config.adt.certificate, config.adt.client_ca)):
+    names = [config.store.password_file, config.adt.certificate, config.adt.client_ca, config.scim.certificate]
+    names += [config.staff.client_secret, config.staff.font, *config.staff.names, config.notices.authorities]
+    for name in dict.fromkeys(names):
         if name and not Path(name).is_absolute() and ".." not in Path(name).parts:
             yield home.layout.root / name
 
@@ -82,7 +97,7 @@ def _settings(home: Home, nodes: Sequence[Address]) -> dict[str, dict[str, Any]]
     own["vault"] |= {"own_node": ", ".join(map(str, nodes)), "nodes": own["vault"]["nodes"] or _published_nodes(home)}
     found = dict[str, dict[str, Any]]()
     for section, key in (*_FURTHER, *((name, each) for name in _SECTIONS for each in own[name])):
-        if own[section][key] != defaults[section][key]:
+        if own[section][key] != defaults[section].get(key):
             found.setdefault(section, {})[key] = own[section][key]
     return found
 
@@ -91,17 +106,3 @@ def _published_nodes(home: Home) -> dict[str, str]:
     """Return the other members' nodes, which keep this machine going when the one with the node has failed."""
     others = (one for one in home.address_book.contacts if one.organisation != home.card.organisation)
     return {one.name: str(Address(at.host, at.port)) for one in others if (at := one.addresses.client)}
-
-
-def _toml(settings: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    yield "# The services of a member whose node runs on another machine. Keep these settings equal on all machines.\n"
-    for section, values in settings.items():
-        yield f"\n[{section}]\n"
-        yield from (f"{key} = {_value(value)}\n" for key, value in values.items())
-
-
-def _value(value: object) -> str:
-    """Write a setting's value. TOML has JSON's strings, numbers and booleans, but other tables."""
-    if isinstance(value, dict):
-        return "{{ {} }}".format(", ".join(f"{_value(key)} = {_value(one)}" for key, one in value.items()))
-    return json.dumps(value, ensure_ascii=False)

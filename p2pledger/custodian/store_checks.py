@@ -18,15 +18,15 @@ from p2pledger.vault.volumes import marked_volumes, missing_volume
 async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
     """Fail if the database cannot be used, or if its server is set up so that data can be lost or read by others."""
     stores = service_stores(home)
-    report = await trio.to_thread.run_sync(examine, stores)
+    report = await trio.to_thread.run_sync(examine, stores, abandon_on_cancel=True)
     health = checkup_of(home.card.name, report)
-    await trio.to_thread.run_sync(_check_volumes, health, home)
+    await trio.to_thread.run_sync(_check_volumes, health, home, abandon_on_cancel=True)
     if home.config.vault.store:
-        await trio.to_thread.run_sync(_check_old_folders, health, home)
+        await trio.to_thread.run_sync(_check_old_folders, health, home, abandon_on_cancel=True)
     if report.server is not None:
         health.summary["database"] = f"{report.database}, PostgreSQL {report.server.version}"
         if home.organisation_keys is not None:
-            await trio.to_thread.run_sync(_check_this_machine, health, home)
+            await trio.to_thread.run_sync(_check_this_machine, health, home, abandon_on_cancel=True)
     return health
 
 

@@ -11,6 +11,7 @@ from threading import Thread
 import httpx2
 import trio
 
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
@@ -18,7 +19,6 @@ from p2pledger.demo.cluster import Cluster, ProcessFailed
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.participants import DAY_MS, A, DemoStage, client_of, now_ms
 from p2pledger.demo.sign_in import PasswordlessProvider
-from p2pledger.portal.staff.organisation import console_key
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.essentials import essential_handles, essentials_with

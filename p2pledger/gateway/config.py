@@ -15,12 +15,13 @@ from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
 from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.outgoing_settings import OutgoingSection
 from p2pledger.moved import names_of
+from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
 from p2pledger.node.settings_editor import put_setting
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.service.register import Listing
 from p2pledger.store.settings import StoreSection
 
 FILE = "gateway.toml"
@@ -51,6 +52,10 @@ class LedgerSection(_Section, frozen=True):
     """The address of your vault service, as HOST:PORT=NODE."""
     offices: tuple[str, ...] = ()
     """The addresses of your further vault services (`vault serve --instance`), which are used if that one fails."""
+    published: bool = False
+    """Whether to add the other validators at the addresses that they have published by the time of the start. Unlike
+    an entry without =NODE, this needs no node to answer then.
+    """
 
 
 class OAuthSection(_Section, frozen=True):
@@ -326,6 +331,11 @@ class GatewayConfig(_Section, frozen=True):
     def path(self) -> str:
         """The path prefix of the FHIR interface, such as `/r4`."""
         return urlsplit(self.base).path.rstrip("/")
+
+    @property
+    def listing(self) -> Listing:
+        """Where `doctor` finds the gateway."""
+        return Listing("gateway", self.listen, bool(self.certificate), self.base, self.ops_listen)
 
 
 def load_config(folder: Path, overrides: Mapping[str, str] | None = None) -> GatewayConfig:

@@ -168,7 +168,19 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
 
     Raise ConfigError.
     """
-    async with open_gateway(setup) as running, open_custodian_client(setup) as custodian, setup.http_client() as http:
+    async with open_gateway(setup) as running:
+        found = await check_running(setup, running)
+        if running.upstream is not None and setup.config.mode == "overlay":
+            read = partial(
+                _read_chart, running.upstream, running.fhir.reads.interface.chart_types, running.test_patient
+            )
+            found["a whole chart (overlay.test_patient)"] = await _run_check(read, _CHART_S)
+        return found
+
+
+async def check_running(setup: GatewaySetup, running: RunningGateway) -> dict[str, str]:
+    """Try all that a gateway depends on. Return `ok`, or what is wrong, for each."""
+    async with open_custodian_client(setup) as custodian, setup.http_client() as http:
         others: dict[str, Check] = {
             f"another member's gateway (houses.{one.name})": partial(_check_remote_gateway, http, one.base)
             for one in setup.remotes
@@ -190,11 +202,6 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
         found = await run_checks(running, others) | _database_state(running.stores)
         if setup.config.outgoing.certificate:
             found["client certificate (outgoing.certificate)"] = setup.outgoing().problem(setup.now_s()) or "ok"
-        if running.upstream is not None and setup.config.mode == "overlay":
-            read = partial(
-                _read_chart, running.upstream, running.fhir.reads.interface.chart_types, running.test_patient
-            )
-            found["a whole chart (overlay.test_patient)"] = await _run_check(read, _CHART_S)
         return found
 
 

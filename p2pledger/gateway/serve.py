@@ -19,6 +19,7 @@ from p2pledger.gateway.api.portal_access import PortalAccess
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_always
+from p2pledger.gateway.findings import checks_route
 from p2pledger.gateway.health import ops_app
 from p2pledger.gateway.old_files import import_at_start
 from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_gateway
@@ -31,8 +32,8 @@ from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.moved import names_of
 from p2pledger.network.tracing import start_tracing
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
-from p2pledger.service.register import Listing, listed
-from p2pledger.service.runner import STOP_SIGNALS, Runner, Service
+from p2pledger.service.register import with_listing
+from p2pledger.service.runner import Runner, Service
 
 _log = structlog.get_logger()
 _STOP_S = 10
@@ -41,8 +42,11 @@ _STOP_S = 10
 async def run_process(setup: GatewaySetup, workers: Workers | None) -> None:
     """Run one worker process of `gateway start`, with tracing."""
     start_tracing("gateway")
-    runner = Runner(signals=() if setup.worker else STOP_SIGNALS)
-    await runner.run(partial(_serve, setup, workers, trio.TASK_STATUS_IGNORED))
+    serve = partial(_serve, setup, workers, trio.TASK_STATUS_IGNORED)
+    if setup.worker:
+        await Runner(signals=()).run(serve)
+    else:
+        await Runner().run(with_listing(serve, setup.folder, setup.config.listing))
 
 
 async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
@@ -71,6 +75,7 @@ async def _serve(
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
         if not setup.worker:
+            ops.router.routes.append(checks_route(setup, running))
             await nursery.start(serve_at, ops, port_config(config.ops_listen))
         if workers is not None:
             workers.watch(nursery, stopping)
@@ -78,10 +83,8 @@ async def _serve(
             await workers.barrier()
             nursery.start_soon(_stop_other_workers, workers, stopping)
         started.started([await serve_http(service, app, port, () if workers is None else workers.listeners)])
-        listing = Listing("gateway", config.listen, bool(config.certificate), config.base, config.ops_listen)
-        with listed(service, None if setup.worker else setup.folder, listing):
-            _log.info("gateway_started", listen=config.listen, mode=config.mode)
-            await service.until_stopped()
+        _log.info("gateway_started", listen=config.listen, mode=config.mode)
+        await service.until_stopped()
         if workers is None:
             await _finish(running, config)
         else:

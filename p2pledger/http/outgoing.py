@@ -20,7 +20,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from p2pledger.client.expiry import NOTE_DAYS
-from p2pledger.http.outgoing_settings import OutgoingSection
+from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.node.config import read_toml
 from p2pledger.primitives.errors import ConfigError
 

@@ -7,7 +7,7 @@ because the node sees all visitors as one address.
 """
 
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network, ip_address
@@ -57,14 +57,14 @@ class BrowserRelay:
 
     def __init__(
         self,
-        nodes: Iterable[Node],
+        nodes: Sequence[Node],
         settings: RelayLimits | None = None,
         visitor: Callable[[WebSocket], str] | None = None,
         transport: Transport = TLS_OVER_TCP,
     ) -> None:
         """Relay to `nodes`. `visitor` identifies a client; the default is its address, which may be a proxy's."""
         self.open = 0
-        self._nodes = {node.key.hex(): node for node in nodes}
+        self._nodes = nodes  # Its owner may update the list.
         self._settings = settings or RelayLimits()
         self._visitor_of = visitor or visitor_of
         self._transport = transport
@@ -78,7 +78,7 @@ class BrowserRelay:
         """Relay frames until either side closes the connection."""
         await socket.accept()
         code = ENDED
-        node = self._nodes.get(socket.path_params["node"])
+        node = {node.key.hex(): node for node in self._nodes}.get(socket.path_params["node"])
         visitor = self._visitor(self._visitor_of(socket))
         if node is None:
             code = UNKNOWN_NODE

@@ -66,7 +66,7 @@ def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any])
     differences = _differences(home.config, wanted)
     changed = tuple(name for name in differences if name in LIVE)
     sections = {}
-    for section in Config.__struct_fields__:
+    for section in {name.partition(".")[0] for name in changed}:
         mine = [name.partition(".")[2] for name in changed if name.startswith(f"{section}.")]
         new = getattr(wanted, section)
         sections[section] = structs.replace(getattr(home.config, section), **{key: getattr(new, key) for key in mine})
@@ -76,9 +76,5 @@ def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any])
 
 
 def _differences(old: Config, new: Config) -> list[str]:
-    return [
-        f"{section}.{key}"
-        for section in Config.__struct_fields__
-        for key in getattr(old, section).__struct_fields__
-        if getattr(getattr(old, section), key) != getattr(getattr(new, section), key)
-    ]
+    before, after = old.flat(), new.flat()
+    return [name for name in before | after if before.get(name) != after.get(name)]

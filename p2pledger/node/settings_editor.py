@@ -1,8 +1,10 @@
 """Change one value in a TOML settings file, keeping comments and layout, and check that nothing else has changed."""
 
+import json
 import os
+import re
 import stat
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -53,6 +55,28 @@ def store_setting(file: Path, path: Sequence[str], value: Any) -> None:
     _replace_contents(file, edited)
     if read_bounded(file, CONFIG_BYTES_MAX) != edited:
         raise _not_editable(str(file), path, value)
+
+
+def toml_text(settings: Mapping[str, Any]) -> str:
+    """Write settings as a new TOML document, without any optional library."""
+    tables = {key: one for key, one in settings.items() if isinstance(one, dict)}
+    lines = [_pair(key, one) for key, one in settings.items() if key not in tables]
+    for name, table in tables.items():
+        lines += ["", f"[{name}]", *(_pair(key, one) for key, one in table.items())]
+    return "\n".join(lines) + "\n"
+
+
+def _pair(key: str, value: object) -> str:
+    return f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else _value(key)} = {_value(value)}"
+
+
+def _value(value: object) -> str:
+    """Write a setting's value. TOML has JSON's strings, numbers and booleans, but other tables."""
+    if isinstance(value, dict):
+        return "{{ {} }}".format(", ".join(_pair(key, one) for key, one in value.items() if one is not None))
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_value, value))}]"
+    return json.dumps(value, ensure_ascii=False)
 
 
 def _replace_contents(file: Path, data: bytes) -> None:

@@ -6,7 +6,6 @@ The code in the browser verifies proofs, so it does not rely on what this server
 from collections.abc import Callable, Iterable, Sequence
 
 import trio
-from anycorn.config import Config as ServerConfig
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import HTTPConnection, Request
@@ -17,6 +16,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
 from p2pledger.http.server import serve_at
+from p2pledger.http.service import port_config
 from p2pledger.http.websocket import BrowserRelay, visitor_of
 from p2pledger.moved import names_of
 from p2pledger.portal.assets_path import ASSETS
@@ -95,11 +95,14 @@ def portal_app(
         "chain": founding.chain.hex(),
         "genesis": encode(founding.signed).hex(),
         "sender": sender or founding.genesis.name,
-        "nodes": [node.key.hex() for node in nodes],
         **reach.discovery_document(),
     }
+
+    async def describe(_: Request) -> Response:
+        return JSONResponse(ledger | {"nodes": [node.key.hex() for node in nodes]}, headers=ALLOW_ANY_ORIGIN)
+
     routes = [
-        Route("/ledger.json", lambda _: JSONResponse(ledger, headers=ALLOW_ANY_ORIGIN)),
+        Route("/ledger.json", describe),
         Route("/names/{person}", name),
         *([] if console is None else [console.route()]),
         *further,
@@ -114,10 +117,8 @@ def portal_app(
 async def serve_portal(
     app: Starlette, listen: str, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Serve the portal until cancelled. `task_status` receives the URLs at which it listens."""
-    config = ServerConfig()
-    config.bind, config.accesslog, config.errorlog = [listen], None, None
-    await serve_at(app, config, task_status=task_status)
+    """Serve the portal inside another program, until cancelled. `task_status` receives the URLs at which it listens."""
+    await serve_at(app, port_config(listen), task_status=task_status)
 
 
 __getattr__ = names_of(__name__)

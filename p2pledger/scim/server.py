@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 import structlog
 import trio
+from anycorn.config import Config as ServerConfig
 from scim2_server.requests import ScimRequest
 from scim2_server.responses import ScimResponse
 from starlette.applications import Starlette
@@ -15,11 +16,14 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Tables, custodian_of, open_tables
+from p2pledger.custodian.service.staff_pushed import has_token
 from p2pledger.http.health import health_routes
 from p2pledger.http.service import port_config, serve_http
 from p2pledger.node.config import Address
-from p2pledger.primitives.errors import StoreError, Unavailable
+from p2pledger.node.home.home import Home
+from p2pledger.node.hospital_settings import ScimSection
+from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
 from p2pledger.scim.endpoints import ScimEndpoints, error_response, unavailable_response
 from p2pledger.service.runner import Service
 
@@ -73,8 +77,28 @@ async def _read_body(request: Request) -> bytes | ScimResponse:
     return error_response(HTTPStatus.REQUEST_TIMEOUT, "The body of the request did not arrive.")
 
 
-async def serve_scim(app: Starlette, address: Address, certificate: Path | None, service: Service) -> None:
-    """Run the SCIM server. Raises ConfigError."""
+def scim_port(settings: ScimSection, home: Path) -> ServerConfig:
+    """Check the settings, and return those of the port. Raises ConfigError."""
+    if not (Address.parse(settings.listen).is_loopback or settings.certificate or settings.proxied):
+        raise ConfigError(
+            f"on {settings.listen}, the token would cross the network unencrypted; set scim.certificate or "
+            "scim.proxied, or add --certificate or --proxied"
+        )
+    if not settings.base.startswith(("https://", "http://")) or urlsplit(settings.base).query:
+        raise ConfigError(f"scim.base (--base) {settings.base!r} is not a URL like https://scim.city.example/scim/v2")
+    return port_config(settings.listen, home / settings.certificate if settings.certificate else None)
+
+
+def require_token(tables: Tables) -> None:
+    """Raise ConfigError if no provider could use the server yet. Blocks."""
+    if not has_token(tables):
+        raise ConfigError("the provider has no token yet; run 'p2pledger provisioning token' first")
+
+
+async def serve_scim(home: Home, settings: ScimSection, service: Service) -> None:
+    """Run a home's SCIM server. Raises ConfigError or StoreError."""
+    port, tables = scim_port(settings, home.layout.root), open_tables(home, custodian_of(home))
+    await trio.to_thread.run_sync(require_token, tables)
     async with service.tasks():
-        log.info("scim_started", listen=await serve_http(service, app, port_config(str(address), certificate)))
+        log.info("scim_started", listen=await serve_http(service, scim_app(tables, settings.base), port))
         await service.until_stopped()

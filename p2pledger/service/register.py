@@ -5,8 +5,8 @@ The settings cannot tell it that for a service that was given its address as an 
 
 import signal
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -15,7 +15,7 @@ import structlog
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import replace_file
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.service.runner import Service
+from p2pledger.service.runner import Serve, Service
 
 PATTERN = "service-*.json"
 _log = structlog.get_logger()
@@ -30,6 +30,8 @@ class Listing(msgspec.Struct, frozen=True):
     base: str = ""
     """The URL that its clients use."""
     ops_listen: str = ""
+    is_configured: bool = False
+    """Whether a section of config.toml has started it. Without that section, it is not missed."""
 
     def file(self, folder: Path) -> Path:
         """Return the file that holds this listing."""
@@ -47,12 +49,20 @@ def read_listings(folder: Path) -> list[Listing]:
     return found
 
 
-@contextmanager
-def listed(service: Service, folder: Path | None, listing: Listing) -> Iterator[None]:
-    """List a service until it starts on another port, or somebody who was trying it out presses Ctrl-C."""
-    if folder is None or not Address.parse(listing.listen).port:
-        yield
-        return
+def with_listing(serve: Serve, folder: Path, listing: Listing) -> Serve:
+    """List a service from its start until it starts on another port, or somebody who tries it out presses Ctrl-C."""
+
+    async def listed(service: Service) -> None:
+        service.on_started.append(partial(_write, folder, listing))
+        await serve(service)
+        if service.runner.signal == signal.SIGINT:
+            with suppress(OSError):
+                listing.file(folder).unlink()
+
+    return listed if Address.parse(listing.listen).port else serve
+
+
+def _write(folder: Path, listing: Listing) -> None:
     try:
         replace_file(listing.file(folder), msgspec.json.encode(listing))
         for other in read_listings(folder):
@@ -60,10 +70,6 @@ def listed(service: Service, folder: Path | None, listing: Listing) -> Iterator[
                 other.file(folder).unlink(missing_ok=True)
     except (OSError, StoreError, ConfigError) as error:  # A full disk must not keep a service from starting.
         _log.warning("service_not_listed", reason=str(error))
-    yield
-    if service.runner.signal == signal.SIGINT:
-        with suppress(OSError):
-            listing.file(folder).unlink()
 
 
 def _is_listening(listing: Listing) -> bool:

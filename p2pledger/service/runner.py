@@ -58,8 +58,8 @@ class OpsPort:
 class Service:
     """What one run of a service gets from its runner."""
 
-    def __init__(self, runner: "Runner", stopping: trio.Event, on_ready: Callable[[], object]) -> None:
-        self.runner, self._on_ready = runner, on_ready
+    def __init__(self, runner: "Runner", stopping: trio.Event, on_started: Callable[[], object]) -> None:
+        self.runner, self.on_started = runner, [on_started]
         self.stopping = stopping
         """Set when the service is to finish the requests in progress, and end."""
         self.readiness: Callable[[], Mapping[str, bool]] = lambda: {"listening": True}
@@ -96,7 +96,8 @@ class Service:
     async def until_stopped(self) -> None:
         """Report that the service has started. Return once it must stop and its listeners have drained."""
         self.is_started = True
-        self._on_ready()
+        for callback in self.on_started:
+            callback()
         for event in (self.stopping, *self._drained):
             await event.wait()
 
@@ -169,13 +170,13 @@ class Runner:
         self._main.stopping.set()
 
     async def _supervise(self, name: str, serve: Serve, tried: trio.Event) -> None:
-        def on_ready() -> None:
+        def on_started() -> None:
             self.troubles.pop(name, None)
             tried.set()
 
         while not self._stop_asked.is_set():
             try:
-                await serve(Service(self, self._stop_asked, on_ready))
+                await serve(Service(self, self._stop_asked, on_started))
             except Exception as error:
                 trouble = f"{name}: {_reason(error)}"
                 if self.troubles.get(name) != trouble:

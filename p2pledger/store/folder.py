@@ -38,8 +38,9 @@ class StoreFolder:
             )
         if self.server is not None and (found := self.embedded()):
             raise ConfigError(
-                f"store.url is set, but there is data in {found[0].file}. To move it to the server, or to finish an "
-                f"interrupted move, run {self.command('move')}. If the server already has newer data, run "
+                f"store.url is set, but there is data in {found[0].file}. If a move was interrupted, repeat its "
+                f"command, with --back if it had that. To move the data to the server, run {self.command('move')}. "
+                "If the server already has newer data, run "
                 f"{self.command('join')}. To use the file, remove store.url"
             )
         return self

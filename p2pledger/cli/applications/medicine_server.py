@@ -45,9 +45,11 @@ def serve(
     from p2pledger.medicines.capture import CaptureOptions, read_partners
     from p2pledger.node.config import Address
     from p2pledger.node.home.home import read_text
+    from p2pledger.service.runner import Runner, Service, prepare_process
 
     try:
-        from p2pledger.medicines.server.app import epcis_app, serve_epcis
+        from p2pledger.http.service import port_config, serve_http
+        from p2pledger.medicines.server.app import epcis_app
         from p2pledger.medicines.server.capture import EpcisCaptureHandler
         from p2pledger.medicines.server.query import EpcisQueryHandler
     except ImportError as error:
@@ -60,12 +62,15 @@ def serve(
     capture = EpcisCaptureHandler(partial(plan, connection, unsaid), documents.now, tables)
     app = epcis_app(capture, EpcisQueryHandler(tables, documents.now), _token(token))
 
-    async def main() -> None:
-        async with trio.open_nursery() as nursery:
+    async def main(service: Service) -> None:
+        async with service.tasks() as nursery:
+            say(f"listening on {await serve_http(service, app, port)}")
             nursery.start_soon(capture.run)
-            await serve_epcis(app, listen, certificate, lambda url: say(f"listening on {url}"))
+            await service.until_stopped()
 
-    trio.run(main)
+    port = port_config(listen, certificate)
+    prepare_process()
+    trio.run(Runner().run, main)
 
 
 def plan(

@@ -47,6 +47,7 @@ def serve(
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.ledger import open_ledger
     from p2pledger.node.config import Address
+    from p2pledger.service.runner import Runner, Service, prepare_process
     from p2pledger.vitals.anchors import anchor_all
     from p2pledger.vitals.server import VitalsService
 
@@ -56,7 +57,7 @@ def serve(
         raise InvalidInput("--mqtt-password and --mqtt-ca need --mqtt, which names the broker")
     feed = None if mqtt is None else _feed(folder, mqtt, mqtt_password, mqtt_ca)
 
-    async def main() -> None:
+    async def main(service: Service) -> None:
         async def anchor() -> None:
             founding = epochs.charters.founding
             async with open_ledger(founding, nodes, account, now_s=lambda: now_ms() / 1000, epochs=epochs) as ledger:
@@ -65,14 +66,16 @@ def serve(
         listeners = await trio.open_tcp_listeners(address.port, host=address.host)
         host, port = listeners[0].socket.getsockname()[:2]
         say(f"listening on {host}:{port}")
-        service = VitalsService(folder, now_ms, anchor, say, collector)
-        async with trio.open_nursery() as nursery:
+        server = VitalsService(folder, now_ms, anchor, say, collector)
+        async with service.tasks() as nursery:
             if feed is not None:
-                nursery.start_soon(feed.run, service.keep)
-            await service.run(listeners)
+                nursery.start_soon(feed.run, server.keep)
+            nursery.start_soon(server.run, listeners)
+            await service.until_stopped()
 
     with folder.taking() as collector:
-        trio.run(main)
+        prepare_process()
+        trio.run(Runner().run, main)
 
 
 def _feed(folder: "GatewayFolder", url: str, password_file: Path | None, authority: Path | None) -> "BrokerFeed":

@@ -40,11 +40,9 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
           --gateway fhir.city.example:443
     """
     from p2pledger.chain.addresses import Addresses, Endpoint
-    from p2pledger.client.fresh import has_operation
-    from p2pledger.execution.addresses import AddressesPublish
 
     home = connection.home()
-    texts = {} if host is None else _listening(home, host)
+    texts = {} if host is None else listening_addresses(home, host)
     texts |= {service: text for service, text in given.items() if text is not None}
     if withdraw and (host or texts):
         raise InvalidInput("--withdraw removes all addresses, so it cannot be combined with any")
@@ -55,21 +53,26 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
         )
     addresses = Addresses(**{service: Endpoint.parse(text) for service, text in texts.items()})
 
-    async def work(ledger: "LedgerClient") -> None:
-        if not await has_operation(ledger, AddressesPublish):
-            raise InvalidInput(
-                "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, "
-                "give your addresses to the other members, who list them in their settings"
-            )
-        try:
-            await ledger.submit(AddressesPublish(home.node, addresses), cosigners=[home.keys.node])
-        except Refused as refusal:
-            if refusal.code is Code.E_NOT_OWNER:
-                say("run this in the home of your current validator; after 'member replace', wait for the change")
-            raise
-
-    connection.ask(connection.organisation().account, work)
+    connection.ask(connection.organisation().account, lambda ledger: publish_addresses(ledger, home, addresses))
     connection.session.show(_row(home.card.name, addresses))
+
+
+async def publish_addresses(ledger: "LedgerClient", home: "Home", addresses: "Addresses") -> None:
+    """Replace the member's addresses on the chain. Raises InvalidInput, or what a submission does."""
+    from p2pledger.client.fresh import has_operation
+    from p2pledger.execution.addresses import AddressesPublish
+
+    if not await has_operation(ledger, AddressesPublish):
+        raise InvalidInput(
+            "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, "
+            "give your addresses to the other members, who list them in their settings"
+        )
+    try:
+        await ledger.submit(AddressesPublish(home.node, addresses), cosigners=[home.keys.node])
+    except Refused as refusal:
+        if refusal.code is Code.E_NOT_OWNER:
+            say("run this in the home of your current validator; after 'member replace', wait for the change")
+        raise
 
 
 @click.command("addresses")
@@ -95,7 +98,7 @@ def _row(name: str, addresses: "Addresses") -> dict[str, Any]:
     return {"member": name, **{service: str(getattr(addresses, service) or "") for service in _SERVICES}}
 
 
-def _listening(home: "Home", host: str) -> dict[str, str]:
+def listening_addresses(home: "Home", host: str) -> dict[str, str]:
     """Return the addresses at `host` of the services that can be reached there, by service."""
     from p2pledger.chain.addresses import Endpoint
     from p2pledger.custodian.address_checks import bound_port

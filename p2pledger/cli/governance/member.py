@@ -14,6 +14,7 @@ from p2pledger.cli.governance.proposals import fetch_membership, propose
 from p2pledger.cli.node.handover import hand_over, take_over
 from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
 from p2pledger.cli.node.member_backup import backup, drill, losses, restore
+from p2pledger.cli.node.member_setup import setup
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -51,7 +52,9 @@ _VALID_FOR = click.option(
 _TO = click.option("--to", "target", type=FILE, help="Write a draft to this file. [default with --with: stdout]")
 
 
-@click.group(cls=CommandGroup, commands=[backup, drill, restore, losses, hand_over, take_over, publish, list_addresses])
+@click.group(
+    cls=CommandGroup, commands=[setup, backup, drill, restore, losses, hand_over, take_over, publish, list_addresses]
+)
 def member() -> None:
     """List, admit, remove and suspend members; back up and restore your own.
 

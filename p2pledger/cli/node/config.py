@@ -26,8 +26,10 @@ def config() -> None:
 def check(session: CommandContext, outgoing: Path | None) -> None:
     """Check config.toml and the P2PLEDGER_* variables, and list the settings that differ from their defaults.
 
-    The node may be running, and nothing is changed. The command exits with status 78 if a setting is invalid. To check
-    the keys and stores as well, run 'p2pledger keys check'; to try the vault's bucket, run 'p2pledger doctor'.
+    The node may be running, and nothing is changed. The command exits with status 78 if a setting is invalid, or if
+    the folders of gateway and portal disagree with config.toml.
+
+    To check the keys and stores as well, run 'p2pledger keys check'; to try the services, run 'p2pledger doctor'.
 
     \b
     Example:
@@ -54,24 +56,16 @@ def _check_outgoing(path: Path) -> None:
 
 
 def _check_home(session: CommandContext) -> None:
-    from msgspec import to_builtins
-
-    from p2pledger.custodian.adt.settings import load_guards
-    from p2pledger.custodian.daemon import failover_replicas_of, gateways_of
+    from p2pledger.cli.common.connection import Connection
+    from p2pledger.cli.services.hospital import check_sections
     from p2pledger.node.config import Config
-    from p2pledger.node.home.home import Home
 
-    home = Home.load(session.home, os.environ)
-    defaults = to_builtins(Config())
-    if home.config.adt != Config().adt:
-        load_guards(home.config.adt, home.layout.root)
-    failover_replicas_of(home)
-    gateways_of("vault.gateways", home.config.vault.gateways)
-    gateways_of("vault.partners", home.config.vault.partners)
-    rows = [
-        {"setting": f"{section}.{key}", "value": value}
-        for section, values in to_builtins(home.config).items()
-        for key, value in values.items()
-        if value != defaults[section][key]
-    ]
+    home, defaults = session.load_home(), Config().flat()
+    check_sections(Connection(session, None, (), None, None))
+    if home.config.is_hospital:
+        from p2pledger.hospital.folders import disagreements
+
+        if found := [f"{reason}; {remedy}" for reason, remedy in disagreements(home)]:
+            raise ConfigError(". ".join(found))
+    rows = [{"setting": name, "value": one} for name, one in home.config.flat().items() if one != defaults.get(name)]
     session.show_all(rows, ["setting", "value"])

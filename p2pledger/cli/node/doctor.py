@@ -1,12 +1,15 @@
 """`p2pledger doctor`: diagnose the consortium and suggest remedies."""
 
+import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from collections import Counter
+from p2pledger.cli.common import clock
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.exit_statuses import FAILURE, UNREACHABLE
 from p2pledger.cli.common.node_survey import chain_status_phrase, diagnose, member_rows
@@ -16,9 +19,12 @@ from p2pledger.primitives.errors import P2PLedgerError
 if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis, DoctorFinding
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.custodian.checkup import Checkup
+    from p2pledger.gateway.wiring import GatewaySetup
 
 _COLUMNS = ["member", "answers", "version", "height", "votes", "all_lines", "lines_left", "clock_offset_s"]
 _DECISIONS_S_MAX = 3.0
+_GATEWAY_S_MAX = 90.0
 CERTIFICATES = click.option(
     "--certificate",
     "certificates",
@@ -26,18 +32,6 @@ CERTIFICATES = click.option(
     metavar="FILE|URL",
     help="Also check when this TLS certificate expires: a PEM file, or https://HOST. Can be repeated.",
 )
-
-
-@dataclass(frozen=True, slots=True)
-class _OtherChecks:
-    """The results of the checks besides the chain's: certificates, gateways and this member's records."""
-
-    rows: list[dict[str, Any]] = field(default_factory=list)
-    """One row for each certificate."""
-    summary: dict[str, str] = field(default_factory=dict)
-    """Lines about this member, such as the number of records that were opened."""
-    findings: "list[DoctorFinding]" = field(default_factory=list)
-    remarks: "list[DoctorFinding]" = field(default_factory=list)
 
 
 @click.command()
@@ -48,7 +42,7 @@ class _OtherChecks:
     multiple=True,
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Also check this gateway's settings, database, identity provider and upstream server. Can be repeated.",
+    help="Also check this gateway, and read a whole chart with its settings. Can be repeated.",
 )
 @with_connection
 def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tuple[Path, ...]) -> None:
@@ -56,71 +50,130 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
 
     The command queries this home's node, the nodes in --node, and all other nodes that they know. If none of those
     answers, it tries the members' published addresses. It also checks the validators' key shares, and this member's
-    account, addresses, database, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is
-    wrong, and 3 if no node answers.
+    account, addresses, database, vault, replicas and backups. It uses each of the member's services as a client would,
+    and reads their certificates.
+
+    It exits with status 0 if all is well, 1 if something is wrong, and 3 if no node answers.
 
     \b
     Example:
       p2pledger doctor --home /var/lib/p2pledger
     """
-    status, checked = [0], _check_certificates(connection, certificates)
-    for folder in gateways:
-        _check_gateway(connection, folder, checked)
+    from p2pledger.node.monitoring.logs import configure_logs
 
-    async def show(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
-        decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
-        await _check_member(connection, found, ledger, checked)
-        _show(connection, found, decisions, checked)
-        if not gateways and connection.genesis_file is None and connection.home().config.vault.gateways:
-            say("This member's gateways and their upstream servers were not checked. To do so, add --gateway FOLDER")
-        if found.findings or checked.findings:
-            status[0] = FAILURE if found.answers else UNREACHABLE
-
-    diagnose(connection, show)
-    if status[0]:
-        raise click.exceptions.Exit(status[0])
+    configure_logs("error", "console", sys.stderr)  # Only the report belongs on stdout.
+    report = _examine(connection, certificates, gateways)
+    _show(connection, report)
+    has_gateways = connection.genesis_file is None and connection.home().config.vault.gateways
+    if has_gateways and not any(one.check == "gateway" for one in report.checkups):
+        say("This member's gateways and their upstream servers were not checked. To do so, add --gateway FOLDER")
+    if report.findings:
+        raise click.exceptions.Exit(FAILURE if report.chain.answers else UNREACHABLE)
 
 
-async def _check_member(
-    connection: Connection, found: "ConsortiumDiagnosis", ledger: "LedgerClient | None", checked: _OtherChecks
-) -> None:
-    """Check this home's member. The health application's checks do not apply to a chain with another application."""
-    if connection.genesis_file is not None or connection.wallet_file is not None or connection.founding().application:
-        return
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.member_checks import check_member
+@dataclass(frozen=True, slots=True)
+class _Report:
+    """The diagnosis of the chain, and the results of all other checks."""
 
-    for checkup in await check_member(connection.home(), ledger if found.moves else None, now_ms()):
-        checked.findings.extend(checkup.findings)
-        checked.remarks.extend(checkup.remarks)
-        checked.summary.update(checkup.summary)
+    chain: "ConsortiumDiagnosis"
+    proposals: list[dict[str, Any]]
+    checkups: "list[Checkup]"
+
+    @property
+    def findings(self) -> "dict[DoctorFinding, str]":
+        """What is wrong, each with the name of the check that has found it."""
+        others = {one: checkup.check for checkup in self.checkups for one in checkup.findings}
+        return dict.fromkeys(self.chain.findings, "chain") | others
+
+    @property
+    def remarks(self) -> "list[DoctorFinding]":
+        return list(dict.fromkeys([*self.chain.remarks, *(one for each in self.checkups for one in each.remarks)]))
+
+    @property
+    def summary(self) -> dict[str, str]:
+        return {label: line for checkup in self.checkups for label, line in checkup.summary.items()}
+
+    @property
+    def certificates(self) -> list[dict[str, Any]]:
+        from p2pledger.client.times import day
+
+        return [
+            {
+                "certificate": one.place,
+                "ends": one.until_ms and day(one.until_ms),
+                "days_left": one.days_left(clock.now_ms()),
+            }
+            for checkup in self.checkups
+            for one in checkup.certificates
+        ]
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            "chain": chain_status_phrase(self.chain),
+            "spare": self.chain.spare,
+            "members": list(member_rows(self.chain)),
+            "findings": [asdict(one) for one in self.findings],
+            "checks": {"chain": 0} | {one.check: 0 for one in self.checkups} | Counter(self.findings.values()),
+            "remarks": [asdict(one) for one in self.remarks],
+            "proposals": self.proposals,
+            **({"certificates": self.certificates} if self.certificates else {}),
+            **self.summary,
+        }
 
 
-def _check_gateway(connection: Connection, folder: Path, checked: _OtherChecks) -> None:
+def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[str, Any]:
+    """Return the report that `doctor` prints as JSON, for the operator's console."""
+    return _examine(connection, certificates, ()).as_json()
+
+
+def _examine(connection: Connection, certificates: Sequence[str], folders: Sequence[Path]) -> _Report:
     import trio
 
     from p2pledger.cli.services.gateway import load_gateway_setup, require_gateway_libraries
-    from p2pledger.client.doctor import DoctorFinding
-    from p2pledger.custodian.store_checks import checkup_of
-    from p2pledger.store.checks import examine as examine_store
 
-    require_gateway_libraries()
+    if folders:
+        require_gateway_libraries()
+    gateways, reports = [load_gateway_setup(connection.session, folder) for folder in folders], list[_Report]()
+    checkups = [_check_certificates(connection, certificates), *(trio.run(_check_gateway, one) for one in gateways)]
+
+    async def keep(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
+        proposals = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
+        own = await _check_member(connection, ledger if found.moves else None, gateways)
+        reports.append(_Report(found, proposals, [*checkups, *own]))
+
+    diagnose(connection, keep)
+    return reports[0]
+
+
+async def _check_member(
+    connection: Connection, ledger: "LedgerClient | None", gateways: "Sequence[GatewaySetup]"
+) -> "list[Checkup]":
+    """Check this home's member. The health application's checks do not apply to a chain with another application."""
+    if connection.genesis_file is not None or connection.wallet_file is not None or connection.founding().application:
+        return []
+    from p2pledger.custodian.member_checks import check_member
+    from p2pledger.hospital.service_checks import service_checks
+
+    home, listed = connection.home(), [(one.folder.absolute(), one.config.listing) for one in gateways]
+    return await check_member(home, ledger, clock.now_ms(), service_checks(home, listed))
+
+
+async def _check_gateway(setup: "GatewaySetup") -> "Checkup":
+    """Try the settings in a gateway's folder, whether or not a gateway runs with them."""
+    import trio
+
+    from p2pledger.custodian.checkup import Checkup
+    from p2pledger.gateway.findings import examine_store, findings_of
     from p2pledger.gateway.health import check_gateway
-    from p2pledger.gateway.store import gateway_stores
 
-    setup = load_gateway_setup(connection.session, folder)
-    report = examine_store(gateway_stores(folder, setup.config.store))
-    store = checkup_of(setup.card.name, report, f"its gateway in {folder}: ")
-    checked.findings.extend(store.findings)
-    checked.remarks.extend(store.remarks)
-    if not report.is_usable:
-        return
-    remedy = f"correct that service or {folder / 'gateway.toml'}, and run 'p2pledger gateway check {folder}'"
-    checked.findings.extend(
-        DoctorFinding(setup.card.name, f"its gateway fails the check '{name}': {result}", remedy)
-        for name, result in trio.run(check_gateway, setup).items()
-        if result != "ok"
-    )
+    health = Checkup(setup.card.name, check="gateway")
+    with trio.move_on_after(_GATEWAY_S_MAX):
+        report = await trio.to_thread.run_sync(examine_store, setup, abandon_on_cancel=True)
+        for one in findings_of(setup, report, await check_gateway(setup) if report.is_usable else {}):
+            (health.fail if one.is_fault else health.note)(one.reason, one.remedy)
+        return health
+    health.fail(f"the checks of its gateway took more than {_GATEWAY_S_MAX:g} s", "look for a database that hangs")
+    return health
 
 
 async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:
@@ -140,77 +193,37 @@ async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> 
     return []
 
 
-def _check_certificates(connection: Connection, places: Sequence[str]) -> _OtherChecks:
-    checked = _OtherChecks()
-    if not places:
-        return checked
-
-    from p2pledger.cli.common.clock import now_ms
+def _check_certificates(connection: Connection, places: Sequence[str]) -> "Checkup":
     from p2pledger.client.expiry import expiry_findings, expiry_of
-    from p2pledger.client.times import day
+    from p2pledger.custodian.checkup import Checkup
 
-    found, now = [expiry_of(place) for place in places], now_ms()
-    for one in found:
-        ends = None if one.until_ms is None else day(one.until_ms)
-        checked.rows.append({"certificate": one.place, "ends": ends, "days_left": one.days_left(now)})
     member = connection.home().card.name if connection.genesis_file is None else None
-    for is_fault, finding in expiry_findings(found, member, now):
-        (checked.findings if is_fault else checked.remarks).append(finding)
-    return checked
+    health = Checkup(member or "", certificates=[expiry_of(place) for place in places], check="certificates")
+    for is_fault, finding in expiry_findings(health.certificates, member, clock.now_ms()):
+        (health.findings if is_fault else health.remarks).append(finding)
+    return health
 
 
-def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[str, Any]:
-    """Return the report that `doctor` prints as JSON, for the operator's console."""
-    report: dict[str, Any] = {}
-    checked = _check_certificates(connection, certificates)
-
-    async def keep(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
-        decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
-        await _check_member(connection, found, ledger, checked)
-        report.update(_report(found, decisions, checked))
-
-    diagnose(connection, keep)
-    return report
-
-
-def _report(found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _OtherChecks) -> dict[str, Any]:
-    from dataclasses import asdict
-
-    findings = [asdict(one) for one in (*found.findings, *checked.findings)]
-    remarks = [asdict(one) for one in (*found.remarks, *checked.remarks)]
-    told = {"findings": findings, "remarks": remarks, "proposals": decisions}
-    if checked.rows:
-        told["certificates"] = checked.rows
-    return {
-        "chain": chain_status_phrase(found),
-        "spare": found.spare,
-        "members": list(member_rows(found)),
-        **told,
-    } | checked.summary
-
-
-def _show(
-    connection: Connection, found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _OtherChecks
-) -> None:
-    session, members = connection.session, list(member_rows(found))
+def _show(connection: Connection, report: _Report) -> None:
+    session, found, members = connection.session, report.chain, list(member_rows(report.chain))
     chain = chain_status_phrase(found)
     if session.form != "table":
-        session.show(_report(found, decisions, checked))
+        session.show(report.as_json())
     else:
         is_last = found.moves and not found.spare and found.sees_members
         session.show(
-            {"chain": chain + ("; if one more member stops, the chain stalls" if is_last else ""), **checked.summary}
+            {"chain": chain + ("; if one more member stops, the chain stalls" if is_last else ""), **report.summary}
         )
         click.echo()
         session.show_all(members, _COLUMNS)
-        if checked.rows:
+        if report.certificates:
             click.echo()
-            session.show_all(checked.rows, list(checked.rows[0]))
-        for one in (*found.findings, *checked.findings):
+            session.show_all(report.certificates, list(report.certificates[0]))
+        for one in report.findings:
             _show_one(connection, "wrong", one)
-        for one in (*found.remarks, *checked.remarks):
+        for one in report.remarks:
             _show_one(connection, "note", one)
-        for row in decisions:
+        for row in report.proposals:
             click.echo()
             number = row["number"]
             to_do = f"'p2pledger proposal agree {number}' or 'reject {number}'"

@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.common.connection import NODE_FORM, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.node.lines import make_node_check_lines
+from p2pledger.cli.services.running import require
 from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 
 if TYPE_CHECKING:
@@ -27,9 +28,17 @@ _WHICH = click.option("--backup", "name", metavar="TIME", help="Which backup in 
 
 
 @click.command()
-@click.option("--to", "folder", required=True, type=_PATH, metavar="FOLDER", help="The folder for all backups.")
+@click.option(
+    "--to", "folder", type=_PATH, metavar="FOLDER", help="The folder for all backups. [default: as in [backup]]"
+)
 @_KEYS
-@click.option("--gateway", "gateways", multiple=True, type=_PATH, help="A gateway's folder. Can be repeated.")
+@click.option(
+    "--gateway",
+    "gateways",
+    multiple=True,
+    type=_PATH,
+    help="A gateway's folder, besides that of [gateway]. Can be repeated.",
+)
 @click.option(
     "--keep",
     type=click.IntRange(1),
@@ -38,10 +47,12 @@ _WHICH = click.option("--backup", "name", metavar="TIME", help="Which backup in 
 @click.option(
     "--mib-per-s", type=click.IntRange(1), default=50, show_default=True, help="Maximum speed for the stores."
 )
+@click.option("--if-configured", is_flag=True, help="Do nothing if config.toml has no [backup]. For schedules.")
 @with_session
 def backup(
     session: CommandContext,
-    folder: Path,
+    folder: Path | None,
+    if_configured: bool,
     keys: Path | None,
     gateways: tuple[Path, ...],
     keep: int | None,
@@ -63,12 +74,23 @@ def backup(
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian.member_backup import back_up, keep_newest
+    from p2pledger.hospital.derived import own_gateway
     from p2pledger.node.home.backup import CopyRateLimiter
 
+    home = session.load_home()
+    if folder is None:
+        settings = home.config.backup
+        if if_configured and not settings.to:
+            say("No backup was made, because config.toml has no [backup].")
+            return
+        require(settings.to, "--to", "backup.to")
+        folder, keep = home.layout.root / settings.to, keep or settings.keep
+        keys = keys or (home.layout.root / settings.keys if settings.keys else None)
+    gateways = tuple(dict.fromkeys(one.resolve() for one in (own_gateway(home), *gateways) if one))
     os.nice(10)
-    home, target, pace = session.load_home(), _backup_folder(folder, keys), CopyRateLimiter(mib_per_s << 20)
+    target, pace = _backup_folder(folder, keys), CopyRateLimiter(mib_per_s << 20)
     with step_progress_bar() as progress:
-        made = back_up(home, target, [_gateway_stores(one.resolve()) for one in gateways], now_ms(), pace, progress)
+        made = back_up(home, target, [_gateway_stores(one) for one in gateways], now_ms(), pace, progress)
     if keep is not None:
         keep_newest(home, target, keep)
     shown = {"backup": made.folder.name, "height": made.height, "batches": made.batches, "keys": target.keys}

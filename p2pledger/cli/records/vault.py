@@ -50,8 +50,10 @@ def vault() -> None:
 def serve(connection: Connection, instance: str, listen: str | None, ops_listen: str | None) -> None:
     """Run the vault service.
 
-    It serves this home's vault to permitted readers, and keeps copies for other custodians. SIGTERM stops it. To run
-    it on further machines too, see 'vault add-machine'.
+    It serves this home's vault to permitted readers, and keeps copies for other custodians. It also runs the
+    services in config.toml that need the organisation's keys. SIGTERM stops it.
+
+    To run it on further machines too, see 'vault add-machine'.
 
     \b
     Examples:
@@ -61,6 +63,7 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     """
     import trio
 
+    from p2pledger.cli.services.hospital import further_services
     from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
     from p2pledger.custodian.node_client import OwnNode
     from p2pledger.service.runner import prepare_process
@@ -69,7 +72,8 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     prepare_process(home.config.node.log_level, home.config.node.log_format)
     node = OwnNode(home, lambda: own_node(home), wallet.account)
     ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
-    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen))
+    further = {} if instance else further_services(connection, node, ours)
+    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen), further)
 
 
 def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":

@@ -312,6 +312,7 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
     from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.cli.records.vault import vault_address
+    from p2pledger.client.validator_addresses import with_published_validators
     from p2pledger.gateway.config import load_config
     from p2pledger.gateway.folder import GENESIS
     from p2pledger.gateway.sources.remote import RemoteGateway
@@ -321,6 +322,8 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)
     connection.locator().try_refresh()
     founding, nodes = connection.founding(), connection.nodes()
+    if config.ledger.published:
+        nodes = with_published_validators(nodes, connection.locator().book, connection.epochs().charters)
     custodian_address, others = vault_address(connection, config.ledger.office), list[RemoteCustodian]()
     card = _member_of(connection, custodian_address.node)
     if card is None:

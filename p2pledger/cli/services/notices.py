@@ -1,24 +1,12 @@
 """`p2pledger portal notices`: e-mail patients who want to know when somebody has asked for their records."""
 
-import os
-import re
-from pathlib import Path
-from typing import TYPE_CHECKING
-
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
-from p2pledger.primitives.errors import ConfigError
-
-if TYPE_CHECKING:
-    from p2pledger.portal.notices.addresses import AddressBook
-    from p2pledger.portal.notices.messages import Letterhead
-    from p2pledger.portal.notices.smtp import MailServer, Security
-
-USER, PASSWORD = "P2PLEDGER_SMTP_USER", "P2PLEDGER_SMTP_PASSWORD"
+from p2pledger.cli.services.running import OPS_LISTEN, overridden, require, run_alone
 
 
 @click.group(cls=CommandGroup)
@@ -27,7 +15,7 @@ def notices() -> None:
 
 
 @notices.command("serve")
-@click.option("--smtp", required=True, metavar="HOST:PORT", help="The organisation's mail server.")
+@click.option("--smtp", metavar="HOST:PORT", help="The organisation's mail server.")
 @click.option(
     "--smtp-security",
     "security",
@@ -39,10 +27,8 @@ def notices() -> None:
 @click.option(
     "--smtp-ca", "authorities", type=FILE, help="Trust the CA certificates in this file instead of the system's."
 )
-@click.option("--sender", required=True, metavar="ADDRESS", help="The sender address of the e-mails.")
-@click.option(
-    "--pages", "link", required=True, metavar="URL", help="The URL of the patient portal, for the link in the e-mails."
-)
+@click.option("--sender", metavar="ADDRESS", help="The sender address of the e-mails.")
+@click.option("--pages", "link", metavar="URL", help="The URL of the patient portal, for the link in the e-mails.")
 @click.option(
     "--bundle-seconds",
     "bundle_s",
@@ -57,39 +43,34 @@ def notices() -> None:
     show_default=True,
     help="The address to listen on. Pass it to 'portal serve --notices'.",
 )
+@OPS_LISTEN
 @with_connection
-def serve(
-    connection: Connection,
-    smtp: str,
-    security: "Security",
-    authorities: Path | None,
-    sender: str,
-    link: str,
-    bundle_s: int,
-    listen: str,
-) -> None:
-    """Send e-mail notices until you press Ctrl-C.
+def serve(connection: Connection, link: str | None, ops_listen: str, **flags: object) -> None:
+    """Send e-mail notices until you press Ctrl-C. With [notices] in config.toml, the vault service does this.
 
     Patients turn notices on in the portal, under "This device". The command needs the organisation's keys. It reads the
     mail server's user name and password from P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD.
 
     Several of these services can share a store. All answer patients, and one at a time sends the notices.
     """
-    from p2pledger.node.config import Address
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.portal.notices.messages import Letterhead
-    from p2pledger.portal.notices.smtp import MailServer
+    from p2pledger.hospital.derived import portal_url
+    from p2pledger.portal.notices.service import NoticeService
+    from p2pledger.service.register import Listing
+    from p2pledger.service.runner import Service
 
-    if not Address.parse(listen).is_loopback:
-        raise ConfigError(
-            f"--listen {listen} would carry e-mail addresses unencrypted. Listen on 127.0.0.1, behind an HTTPS proxy"
-        )
-    if not re.fullmatch(r"https?://[!-~]{1,500}", link):
-        raise ConfigError(f"--pages {link!r} is not an http or https URL")
-    server = MailServer(Address.parse(smtp), security, sender, _login(), authorities)
     home = connection.home()
-    configure_logs(home.config.node.log_level, home.config.node.log_format)
-    _run(connection, server, Letterhead(home.card.name, link), bundle_s, listen)
+    server = NoticeService(home, overridden(home.config.notices, flags), link or portal_url(home.config))
+    require(server.settings.smtp, "--smtp", "notices.smtp")
+    require(server.settings.sender, "--sender", "notices.sender")
+    require(server.portal, "--pages", "portal.base")
+    server.mail_server()
+    nodes, account = connection.nodes(), connection.organisation().account
+
+    async def send(service: Service) -> None:
+        async with connection.locator().opened(nodes, account) as ledger:
+            await server.serve(lambda: ledger, lambda: account, lambda url: say(f"notices: {url}"), service)
+
+    run_alone(home, Listing("notices", server.settings.listen, ops_listen=ops_listen), send)
 
 
 @notices.command("end")
@@ -98,51 +79,6 @@ def serve(
 def end(connection: Connection, pid: bytes) -> None:
     """Delete the e-mail address of a patient who can no longer do it in the portal."""
     from p2pledger.portal.notices.codes import ConfirmationCodes
+    from p2pledger.portal.notices.service import address_book_of
 
-    connection.session.show({"deleted": ConfirmationCodes(_book(connection)).end_notices(pid)})
-
-
-def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundle_s: int, listen: str) -> None:
-    from functools import partial
-
-    import trio
-
-    from p2pledger.cli.services.signals import cancel_on_sigterm
-    from p2pledger.client.feed import open_feed
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.portal.app import serve_portal
-    from p2pledger.portal.notices.preferences import PreferenceHandler
-    from p2pledger.portal.notices.sender import NoticeSender
-    from p2pledger.portal.notices.server import notices_app
-
-    keys, book = connection.organisation(), _book(connection)
-
-    async def work(ledger: LedgerClient) -> None:
-        feed = partial(
-            open_feed, ledger.founding, ledger.nodes, keys.account, ["access", "recovery"], epochs=ledger.epochs
-        )
-        sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, nursery)
-            (address, *_) = await nursery.start(serve_portal, notices_app(desk), listen)
-            say(f"notices: {address}")
-            await sender.run()
-
-    connection.ask(keys.account, work)
-
-
-def _book(connection: Connection) -> "AddressBook":
-    from p2pledger.custodian.service.database import server_of
-    from p2pledger.portal.notices.addresses import notices_location
-    from p2pledger.portal.notices.old_addresses import open_addresses
-
-    home = connection.home()
-    return open_addresses(notices_location(home.layout.root, server_of(home)), connection.organisation().custodian)
-
-
-def _login() -> tuple[str, str] | None:
-    user, password = os.environ.get(USER, ""), os.environ.get(PASSWORD, "")
-    if bool(user) != bool(password):
-        raise ConfigError(f"set both {USER} and {PASSWORD}, or neither")
-    return (user, password) if user else None
+    connection.session.show({"deleted": ConfirmationCodes(address_book_of(connection.home())).end_notices(pid)})

@@ -1,6 +1,5 @@
 """`p2pledger portal`: serve the web portal, and run the front-desk tasks that support it."""
 
-from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
@@ -12,13 +11,12 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.node.doctor import CERTIFICATES
 from p2pledger.cli.services.notices import notices
-from p2pledger.cli.services.staff import OUTGOING, member_urls, staff
+from p2pledger.cli.services.running import OPS_LISTEN, overridden
+from p2pledger.cli.services.staff import OUTGOING, staff
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.http.outgoing import Outgoing
-    from p2pledger.portal.servers import PortalServers
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
@@ -33,7 +31,6 @@ def portal() -> None:
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="The address to listen on.")
 @click.option(
     "--names",
-    "files",
     type=FILE,
     multiple=True,
     help="A file of staff names from 'portal sign-names' or 'portal staff names'. Can be repeated.",
@@ -63,7 +60,6 @@ def portal() -> None:
 )
 @click.option(
     "--notices",
-    "sender",
     metavar="URL",
     help="Offer e-mail notices, using the 'portal notices serve' process at this URL.",
 )
@@ -73,26 +69,21 @@ def portal() -> None:
 @click.option("--network", is_flag=True, help="Also serve the network page and its read-only API, to every visitor.")
 @OUTGOING
 @CERTIFICATES
+@OPS_LISTEN
+@click.option("--folder", type=_FOLDER, help="The portal's folder from 'member setup'. The other options override it.")
 @with_connection
 def serve(
     connection: Connection,
-    listen: str,
-    files: tuple[Path, ...],
+    folder: Path | None,
     operator: bool,
-    proxied: bool,
-    vaults: tuple[str, ...],
-    gateways: tuple[str, ...],
-    servers: tuple[str, ...],
-    sender: str | None,
-    title: str | None,
-    network: bool,
     certificates: tuple[str, ...],
-    outgoing_file: Path | None = None,
+    outgoing_file: Path | None,
+    **flags: object,
 ) -> None:
     """Serve the portal for patients and privacy officers until you press Ctrl-C.
 
     Users' keys stay in their browsers, which verify everything that they show. To serve other machines, put an HTTPS
-    proxy in front. A public portal needs no keys: give it --genesis and every --node instead of a home.
+    proxy in front. A public portal needs no keys: instead of a home, give it --folder, or --genesis and every --node.
 
     \b
     Example:
@@ -102,64 +93,12 @@ def serve(
 
     require_portal()
 
-    import trio
+    from p2pledger.cli.services.portal_process import PortalProcess, portal_settings
+    from p2pledger.http.outgoing import load_outgoing, read_outgoing
 
-    from p2pledger.cli.records.vault import vault_address
-    from p2pledger.cli.services.network import network_routes, operator_report
-    from p2pledger.cli.services.signals import cancel_on_sigterm
-    from p2pledger.http.outgoing import read_outgoing
-    from p2pledger.http.websocket import forwarded_visitor_of, visitor_of
-    from p2pledger.portal.app import portal_app, serve_portal
-    from p2pledger.portal.console import OperatorConsole
-    from p2pledger.portal.names import read_names
-    from p2pledger.portal.notices.relay import forwarding_route
-
-    outgoing = read_outgoing(outgoing_file)
-    connection.locator().try_refresh()
-    names = [name for file in files for name in read_names(_read(file))]
-    nodes, watched = connection.nodes(), [vault_address(connection, text) for text in vaults]
-    console = OperatorConsole(lambda: operator_report(connection, watched, certificates)) if operator else None
-    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers, gateways, outgoing)
-    further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of, outgoing)]
-    title = title or (None if connection.genesis_file else connection.home().card.name)
-
-    async def main() -> None:
-        api = network_routes(connection, nodes, watched, certificates) if network else nullcontext(())
-        async with api as api_routes, trio.open_nursery() as nursery:
-            routes = [*further, *api_routes]
-            app = portal_app(
-                connection.founding(), nodes, names, console, visitor, reach=reach, further=routes, sender=title
-            )
-            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            (address, *_) = await nursery.start(serve_portal, app, listen)
-            say(f"patients: {address}/")
-            say(f"privacy officers: {address}/?officer")
-            if console is not None:
-                say(f"operator: {address}/?operator#{console.secret}")
-            if network:
-                say(f"network: {address}/?network")
-
-    trio.run(main)
-
-
-def _reach(
-    connection: Connection,
-    vaults: tuple[str, ...],
-    servers: tuple[str, ...],
-    gateways: tuple[str, ...],
-    outgoing: "Outgoing",
-) -> "PortalServers":
-    from p2pledger.portal.gateway_client import PortalGateway
-    from p2pledger.portal.servers import PortalServers, origin_of
-
-    return PortalServers(
-        [connection.locator().vault(text) for text in vaults],
-        {member: origin_of(url) for member, url in member_urls(connection, "--server", servers).items()},
-        {
-            member: PortalGateway(url, outgoing)
-            for member, url in member_urls(connection, "--gateway", gateways).items()
-        },
-    )
+    connection, options, folder = portal_settings(connection, folder)
+    outgoing = read_outgoing(outgoing_file) if outgoing_file else load_outgoing(options.outgoing, folder)
+    PortalProcess(connection, overridden(options, flags), folder, outgoing, certificates, operator).run()
 
 
 @portal.command("admit")

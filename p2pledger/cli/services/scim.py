@@ -2,15 +2,14 @@
 
 from functools import partial
 from importlib.util import find_spec
-from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
+from p2pledger.cli.services.running import OPS_LISTEN, overridden, run_alone
 from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError
 
@@ -51,38 +50,37 @@ def token(connection: Connection, keep_previous: bool) -> None:
 )
 @click.option("--certificate", type=FILE, help="A PEM file with the TLS certificate and its key.")
 @click.option("--proxied", is_flag=True, help="A proxy on another machine provides TLS, so serve plain HTTP to it.")
+@OPS_LISTEN
 @with_connection
-def serve(connection: Connection, listen: str, base: str | None, certificate: Path | None, proxied: bool) -> None:
+def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     """Serve SCIM Users and Groups, and store them for this home's vault service and staff consoles.
 
-    A change is acknowledged once it is on disk. SIGTERM stops the server.
+    A change is acknowledged once it is on disk. With [scim] in config.toml, the vault service does this.
 
     \b
     Example:
       p2pledger provisioning serve --base https://scim.city.example/scim/v2
     """
+    require_scim_libraries()
+    from msgspec.structs import replace
+
+    from p2pledger.scim.server import require_token, scim_port, serve_scim
+    from p2pledger.service.register import Listing
+
+    home = connection.home()
+    settings = overridden(home.config.scim, flags)
+    scheme = "https" if settings.certificate else "http"
+    settings = replace(settings, base=settings.base or f"{scheme}://{settings.listen}/scim/v2")
+    scim_port(settings, home.layout.root)
+    require_token(_tables(connection))
+    listing = Listing("scim", settings.listen, bool(settings.certificate), settings.base, ops_listen)
+    run_alone(home, listing, partial(serve_scim, home, settings))
+
+
+def require_scim_libraries() -> None:
+    """Raise ConfigError, with the command that installs them, if the SCIM server's libraries are missing."""
     if missing := [name for name in _LIBRARIES if find_spec(name) is None]:
         raise ConfigError(f"the SCIM server needs {', '.join(missing)}: {how_to_install('scim')}")
-    import trio
-
-    from p2pledger.custodian.service.staff_pushed import has_token
-    from p2pledger.node.config import Address
-    from p2pledger.scim.server import scim_app, serve_scim
-    from p2pledger.service.runner import Runner, prepare_process
-
-    address, tables = Address.parse(listen), _tables(connection)
-    if not (address.is_loopback or certificate or proxied):
-        raise ConfigError(
-            f"on {address}, the token would cross the network unencrypted; add --certificate or --proxied"
-        )
-    base = base or f"{'https' if certificate else 'http'}://{address}/scim/v2"
-    if not base.startswith(("https://", "http://")) or urlsplit(base).query:
-        raise ConfigError(f"--base {base!r} is not a URL like https://scim.city.example/scim/v2")
-    if not has_token(tables):
-        raise ConfigError("the provider has no token yet; run 'p2pledger provisioning token' first")
-    settings = connection.home().config.node
-    prepare_process(settings.log_level, settings.log_format)
-    trio.run(Runner().run, partial(serve_scim, scim_app(tables, base), address, certificate))
 
 
 @provisioning.command("reset")

@@ -1,27 +1,24 @@
 """`p2pledger portal staff`: serve one organisation's staff consoles, with sign-in through its identity provider."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, own_node, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, tables_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.node.doctor import CERTIFICATES
 from p2pledger.cli.services.network import operator_report
+from p2pledger.cli.services.running import OPS_LISTEN, node_client, overridden, require, run_alone
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.custodian.upkeep import Upkeep
     from p2pledger.http.outgoing import Outgoing
     from p2pledger.portal.names import StaffName
-    from p2pledger.portal.staff.organisation import Employer
-    from p2pledger.portal.staff.routes import ChartNetwork
-    from p2pledger.records.vault import Vault
+    from p2pledger.portal.options import StaffOptions
+    from p2pledger.portal.staff.service import StaffServer
     from p2pledger.vault.connection import VaultAddress
 
 _PROVIDER_S = 10.0
@@ -44,14 +41,11 @@ def staff() -> None:
 @click.option("--base", metavar="URL", help="The URL at which browsers reach this server. [default: http://LISTEN]")
 @click.option(
     "--issuer",
-    required=True,
     metavar="URL",
     help="The identity provider's issuer URL, exactly as it appears in its tokens.",
 )
-@click.option("--client-id", required=True, help="This server's client id at the identity provider.")
-@click.option(
-    "--client-secret", "secret_file", type=FILE, help="A private file with the client secret, if there is one."
-)
+@click.option("--client-id", help="This server's client id at the identity provider.")
+@click.option("--client-secret", type=FILE, help="A private file with the client secret, if there is one.")
 @click.option(
     "--subject-claim",
     default="sub",
@@ -81,7 +75,6 @@ def staff() -> None:
 )
 @click.option(
     "--names",
-    "files",
     type=FILE,
     multiple=True,
     help="A file of staff names from 'portal sign-names' or 'portal staff names'. Can be repeated.",
@@ -107,100 +100,83 @@ def staff() -> None:
 )
 @OUTGOING
 @CERTIFICATES
+@OPS_LISTEN
 @with_connection
-def serve(
-    connection: Connection,
-    listen: str,
-    base: str | None,
-    issuer: str,
-    client_id: str,
-    secret_file: Path | None,
-    subject_claim: str,
-    operators: tuple[str, ...],
-    vaults: tuple[str, ...],
-    people: str,
-    files: tuple[Path, ...],
-    proxied: bool,
-    gateway: str | None,
-    certificates: tuple[str, ...],
-    portal: str | None = None,
-    font: Path | None = None,
-    outgoing_file: Path | None = None,
-    member_gateways: tuple[str, ...] = (),
-) -> None:
+def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     """Serve the staff consoles until you press Ctrl-C.
 
     This server uses the organisation's keys, so run it only on the internal network. The identity provider must
     redirect to BASE/staff/signed-in. The staff list determines who is a practitioner and who is a privacy officer (role
-    auditor). Pass every member's node with --node, because decrypting a record needs key shares from most of them.
+    auditor).
+
+    The options override [staff] in config.toml. Without that section, pass every member's node with --node, because
+    decrypting a record needs key shares from most of them.
     """
-    _check_portal(portal)
-
     import trio
 
-    from p2pledger.cli.services.signals import cancel_on_sigterm
-    from p2pledger.http.client import client
-    from p2pledger.http.outgoing import read_outgoing
-    from p2pledger.http.websocket import forwarded_visitor_of
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.portal.app import portal_app, serve_portal
-    from p2pledger.portal.gateway_client import PortalGateway
-    from p2pledger.portal.staff.directory import NamePublisher
-    from p2pledger.portal.staff.officer.calls import OfficerCalls
-    from p2pledger.portal.staff.routes import staff_routes
-    from p2pledger.portal.staff.search_log import SearchLog
-    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
-
-    secret, names, outgoing = _secret(secret_file), _names(files), read_outgoing(outgoing_file)
-    party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
-    home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
-    custodians, watched = _vaults(connection, vaults), [*certificates, *_watchable(outgoing, party.base, issuer)]
-    employer, vault = _employer(connection, node, people), _vault(connection)
-    upstream, upkeep = None if gateway is None else PortalGateway(gateway, outgoing), _upkeep(node, employer)
-    network = _network(connection, upkeep, member_gateways, outgoing)
-    configure_logs("info", "json")
-
-    async def main() -> None:
-        async with node.reached(), client(_PROVIDER_S, outgoing=outgoing) as http, trio.open_nursery() as nursery:
-            flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
-            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font, network)
-            officers = OfficerCalls(employer, routes.devices, vault, home)
-            visitor, further = forwarded_visitor_of if proxied else None, routes.all(officers.all())
-            app = portal_app(connection.founding(), nodes, names, None, visitor, further=further, sender=home.card.name)
-            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
-            nursery.start_soon(_keep_current, upkeep, vault, routes.charts.prepare)
-            await nursery.start(serve_portal, app, listen)
-            say(f"staff: {party.base}/?staff")
-            nursery.start_soon(officers.follower.follow)
-            nursery.start_soon(SearchLog(employer).store_spooled_always)
-            nursery.start_soon(NamePublisher(employer, custodians, names).publish_always, routes.devices)
-            await routes.devices.check_always()
-
-    trio.run(main)
-
-
-def _vault(connection: Connection) -> "Vault":
     from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault
-
-    return own_vault(connection.home(), connection.organisation().custodian, patience_s=INDEXING_PATIENCE_S)
-
-
-def _upkeep(node: "OwnNode", employer: "Employer") -> "Upkeep":
-    from p2pledger.custodian.upkeep import Upkeep
-
-    return Upkeep(node.home, employer.tables, node)
-
-
-async def _keep_current(upkeep: "Upkeep", vault: "Vault", index_names: Callable[[], Awaitable[None]]) -> None:
-    """Build the index of names, and do this machine's upkeep and that of the batch index until cancelled."""
-    import trio
-
     from p2pledger.custodian.index_keeper import IndexKeeper
+    from p2pledger.custodian.upkeep import Upkeep
+    from p2pledger.hospital.derived import staff_options
+    from p2pledger.service.register import Listing
+    from p2pledger.service.runner import Service
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(upkeep.run)
-        nursery.start_soon(index_names)
-        await IndexKeeper(vault.index).run()
+    options = overridden(staff_options(connection.home()), flags)
+    require(options.issuer, "--issuer", "hospital.issuer")
+    require(options.client_id, "--client-id", "staff.client_id")
+    server, node = staff_server(connection, options), node_client(connection)
+    vault = own_vault(node.home, connection.organisation().custodian, patience_s=INDEXING_PATIENCE_S)
+    upkeep = Upkeep(node.home, tables_of(connection), node)
+
+    async def serve_with_upkeep(service: Service) -> None:
+        def started(url: str) -> None:
+            say(f"staff: {url}")
+            nursery.start_soon(upkeep.run)
+            nursery.start_soon(IndexKeeper(vault.index).run)
+
+        async with node.reached(), trio.open_nursery() as nursery:
+            await server.serve(node, vault, started, service)
+            nursery.cancel_scope.cancel()
+
+    run_alone(node.home, Listing("staff", options.listen, ops_listen=ops_listen), serve_with_upkeep)
+
+
+def staff_server(connection: Connection, options: "StaffOptions") -> "StaffServer":
+    """Check the options, read their files and look up their members. Raises ConfigError or InvalidInput."""
+    _check_portal(options.portal or None)
+
+    from p2pledger.http.outgoing import load_outgoing, read_outgoing
+    from p2pledger.portal.gateway_client import PortalGateway
+    from p2pledger.portal.staff.service import StaffServer
+    from p2pledger.portal.staff.sign_in import RelyingParty
+
+    home, base, file = (
+        connection.home(),
+        (options.base or f"http://{options.listen}").rstrip("/"),
+        options.outgoing_file,
+    )
+    party = RelyingParty(base, options.issuer, options.client_id, _secret(options.client_secret), options.subject_claim)
+    outgoing = read_outgoing(Path(file)) if file else load_outgoing(home.config.outgoing, home.layout.root)
+    if options.font and not Path(options.font).is_file():
+        raise InvalidInput(f"the font {options.font} does not exist")
+    urls, vaults = (
+        member_urls(connection, "--member-gateway", options.member_gateways),
+        _vaults(connection, options.vaults),
+    )
+    if home.card.organisation in urls:
+        raise InvalidInput("--member-gateway names your own organisation; pass your own gateway with --gateway")
+    watched = [*options.certificates, *(() if home.config.staff.base else _watchable(outgoing, base, options.issuer))]
+    return StaffServer(
+        options,
+        party,
+        outgoing,
+        staff_names(map(Path, options.names)),
+        list(connection.nodes()),
+        vaults,
+        PortalGateway(options.gateway, outgoing) if options.gateway else None,
+        {member: PortalGateway(url, outgoing) for member, url in urls.items()},
+        lambda: operator_report(connection, [*vaults.values()], watched),
+    )
 
 
 @staff.command("key")
@@ -208,9 +184,9 @@ async def _keep_current(upkeep: "Upkeep", vault: "Vault", index_names: Callable[
 def key(connection: Connection) -> None:
     """Show the key with which these consoles authenticate to vault services.
 
-    Add it under [vault.gateways] in this home's config.toml, and under [vault.partners] at other hospitals.
+    Your own vault service knows it. Other hospitals add it to the keys under [partners] in their config.toml.
     """
-    from p2pledger.portal.staff.organisation import console_key
+    from p2pledger.custodian.console_key import console_key
 
     connection.session.show({"key": console_key(connection.organisation().custodian).public})
 
@@ -241,24 +217,18 @@ def _check_portal(url: str | None) -> None:
     from p2pledger.portal.staff.sign_in import is_secure_url
 
     if url is not None and not is_secure_url(url):
-        raise InvalidInput(f"--portal {url!r} must be an https URL; http is allowed only for localhost")
+        raise InvalidInput(f"portal.base or --portal {url!r} must be an https URL; http is allowed only for localhost")
 
 
-def _secret(file: Path | None) -> str:
-    return "" if file is None else _read(file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
+def _secret(file: str) -> str:
+    return "" if not file else _read(Path(file), _SECRET_BYTES_MAX, is_private=True).decode().strip()
 
 
-def _names(files: Sequence[Path]) -> "list[StaffName]":
+def staff_names(files: Iterable[Path]) -> "list[StaffName]":
+    """Read files of signed names. Raises InvalidInput."""
     from p2pledger.portal.names import FILE_BYTES_MAX, read_names
 
     return [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
-
-
-def _own_node(connection: Connection) -> "OwnNode":
-    from p2pledger.custodian.node_client import OwnNode
-
-    home = connection.home()
-    return OwnNode(home, partial(own_node, home), connection.organisation().account)
 
 
 def _watchable(outgoing: "Outgoing", *urls: str) -> list[str]:
@@ -268,39 +238,6 @@ def _watchable(outgoing: "Outgoing", *urls: str) -> list[str]:
     if outgoing.own_trust is not None:
         return []
     return [url for url in urls if url.startswith("https://") and outgoing.route(url) == DIRECT]
-
-
-def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer":
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.service.database import open_tables
-    from p2pledger.portal.staff.organisation import Employer
-    from p2pledger.wallet.keyring import OrganisationWallet
-
-    home, first = node.home, connection.organisation()
-
-    def wallet() -> OrganisationWallet:
-        node.follow_account()
-        return OrganisationWallet(first.organisation, node.account, first.custodian)
-
-    def ledger() -> LedgerClient:
-        node.follow_account()
-        return node.ledger
-
-    tables = open_tables(home, first.custodian)
-    return Employer(ledger, wallet, tables, home.layout.root / home.config.vault.staff, people)
-
-
-def _network(connection: Connection, upkeep: "Upkeep", texts: Sequence[str], outgoing: "Outgoing") -> "ChartNetwork":
-    from p2pledger.portal.gateway_client import PortalGateway
-    from p2pledger.portal.staff.own_notes import OwnNotes
-    from p2pledger.portal.staff.routes import ChartNetwork
-
-    home = connection.home()
-    urls = member_urls(connection, "--member-gateway", texts)
-    if home.card.organisation in urls:
-        raise InvalidInput("--member-gateway names your own organisation; pass your own gateway with --gateway")
-    gateways = {member: PortalGateway(url, outgoing) for member, url in urls.items()}
-    return ChartNetwork(gateways, home.config.vault.shared_systems, OwnNotes(upkeep.emergency))
 
 
 def member_urls(connection: Connection, option: str, texts: Sequence[str]) -> dict[bytes, str]:

@@ -91,7 +91,8 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
     """Move the stores of a home or a gateway to the PostgreSQL server in store.url, or back.
 
     Stop the services that use them first, on all machines; nodes may keep running. Each copy is compared with its
-    original, which is then deleted. If the command is interrupted, run it again.
+    original, which is then deleted. If the command is interrupted, run it again. The gateway in a home's [gateway]
+    moves with the home.
 
     \b
     Examples:
@@ -102,19 +103,25 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
     from p2pledger.store.move import move_to_files, move_to_server
 
     configure_logs("info", "console", sys.stderr)  # The import of old files logs its progress.
-    owner = _owner(session, gateway_folder)
-    stores = owner.stores
-    if back or stores.embedded():
-        owner.require_stopped()
-    if back:
-        _show_moved(session, move_to_files(stores, _progress()))
-        say(f"The stores are in {stores.root} now. Remove store.url, and start the services on this machine only.")
-        return
-    owner.require_keys()
-    moved = move_to_server(stores, lambda: owner.import_old_files(stores.file_of(stores.main.name)), _progress())
-    owner.open_server()
+    first, *gateways = _owners(session, gateway_folder)
+    moved = list["Moved"]()
+    for owner in (first, *(one for one in gateways if one.stores.server)):
+        stores = owner.stores
+        if back or stores.embedded():
+            owner.require_stopped()
+        if back:
+            moved += move_to_files(stores, _progress())
+            say(f"The stores are in {stores.root} now. Remove store.url, and start the services on this machine only.")
+            continue
+        owner.require_keys()
+        moved += move_to_server(
+            stores, functools.partial(owner.import_old_files, stores.file_of(stores.main.name)), _progress()
+        )
+        owner.open_server()
+        say(f"The stores are in {stores.server}. Check it with {stores.command('status')}, and start the services.")
+        if owner.needs_export_store:
+            say("warning: on a database, the gateway refuses bulk exports until its exports.store is set.")
     _show_moved(session, moved)
-    say(f"The stores are in {stores.server}. Check it with {stores.command('status')}, and start the services.")
 
 
 @store.command()
@@ -161,16 +168,19 @@ def status(session: CommandContext, gateway_folder: Path | None) -> None:
     """
     from p2pledger.store.checks import examine
 
-    report = examine(_owner(session, gateway_folder).stores)
+    reports = [examine(owner.stores) for owner in _owners(session, gateway_folder)]
     if session.form != "table":
-        findings = [one._asdict() for one in report.findings]
-        session.show(_facts(report) | {"findings": findings})
+        first, *gateways = (_facts(one) | {"findings": [each._asdict() for each in one.findings]} for one in reports)
+        session.show(first | ({"gateway": gateways[0]} if gateways else {}))
     else:
-        session.show(_facts(report))
-        for one in report.findings:
-            click.echo()
-            session.show({"wrong" if one.is_fault else "note": one.reason, "to do": one.remedy})
-    if any(one.is_fault for one in report.findings):
+        for report in reports:
+            if report is not reports[0]:
+                click.echo()
+            session.show(_facts(report))
+            for one in report.findings:
+                click.echo()
+                session.show({"wrong" if one.is_fault else "note": one.reason, "to do": one.remedy})
+    if any(one.is_fault for report in reports for one in report.findings):
         raise click.exceptions.Exit(1)
 
 
@@ -199,6 +209,13 @@ def _owner(session: CommandContext, gateway_folder: Path | None) -> "StoreOwner"
     from p2pledger.cli.services.store_owners import GatewayOwner, HomeOwner
 
     return HomeOwner(session.load_home()) if gateway_folder is None else GatewayOwner(gateway_folder)
+
+
+def _owners(session: CommandContext, gateway_folder: Path | None) -> "list[StoreOwner]":
+    """Return the named gateway, or else the home with its own gateway."""
+    from p2pledger.cli.services.store_owners import GatewayOwner, owners_of
+
+    return owners_of(session.load_home()) if gateway_folder is None else [GatewayOwner(gateway_folder)]
 
 
 def _progress() -> "Progress":

@@ -6,6 +6,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from p2pledger.hospital.derived import own_gateway
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError
@@ -23,6 +24,7 @@ class StoreOwner(ABC):
     """A home or a gateway. All calls raise ConfigError or StoreError."""
 
     stores: StoreFolder
+    needs_export_store = False
 
     @abstractmethod
     def open(self, location: Location) -> Store:
@@ -89,7 +91,8 @@ class GatewayOwner(StoreOwner):
         from p2pledger.gateway.config import load_config
         from p2pledger.gateway.store import gateway_stores
 
-        self.stores = gateway_stores(folder, load_config(folder).store)
+        config = load_config(folder)
+        self.stores, self.needs_export_store = gateway_stores(folder, config.store), not config.exports.store
 
     def open(self, location: Location) -> Store:
         return Store(location, self._staff_keys.store_keys())
@@ -108,3 +111,9 @@ class GatewayOwner(StoreOwner):
         from p2pledger.gateway.people.staff_keys import StaffKeys
 
         return StaffKeys.load(self.stores.root / STAFF, organisation=b"")  # Only staff members' ids depend on that.
+
+
+def owners_of(home: Home) -> list[StoreOwner]:
+    """Return a home, and the gateway that its settings describe if that has its folder here."""
+    folder = own_gateway(home)
+    return [HomeOwner(home), *([] if folder is None else [GatewayOwner(folder)])]

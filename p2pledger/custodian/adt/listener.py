@@ -8,7 +8,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from p2pledger.custodian.adt.mllp import Frame, FrameReader, framed
+from p2pledger.custodian.adt.mllp import PROBE, Frame, FrameReader, framed
 from p2pledger.custodian.adt.settings import load_guards
 from p2pledger.node.config import Address, AdtSection
 from p2pledger.primitives.errors import ConfigError, InvalidInput
@@ -53,9 +53,12 @@ class Listener:
         self._connections += 1
         try:
             sender = stream.socket.getpeername()[0]
-            self._admit(sender)
+            if self._connections > _WITH_HANDSHAKES_MAX:
+                raise InvalidInput(f"{_WITH_HANDSHAKES_MAX} connections are being opened or answered; try again")
+            if sender != stream.socket.getsockname()[0]:  # This machine may always send `doctor`'s probe.
+                self._admit(sender)
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # A sender that vanishes must free its place.
-            await self._converse(await self._secured(stream))
+            await self._converse(await self._secured(stream), sender)
         except (InvalidInput, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
             reason = "the sender is too slow" if isinstance(error, trio.TooSlowError) else str(error.__cause__ or error)
             log.warning("adt_connection_closed", remote=sender, reason=reason)
@@ -66,8 +69,6 @@ class Listener:
         allowed = self._guards.senders
         if allowed and not any(ipaddress.ip_address(sender) in network for network in allowed):
             raise InvalidInput("this address is not in adt.senders")
-        if self._connections > _WITH_HANDSHAKES_MAX:
-            raise InvalidInput(f"{_WITH_HANDSHAKES_MAX} connections are being opened or answered; try again")
 
     async def _secured(self, stream: trio.SocketStream) -> trio.abc.Stream:
         if (tls := self._tls.current()) is None:
@@ -78,10 +79,13 @@ class Listener:
             await secured.do_handshake()
         return secured
 
-    async def _converse(self, stream: trio.abc.Stream) -> None:
+    async def _converse(self, stream: trio.abc.Stream, sender: str) -> None:
         frames = FrameReader(stream, self._settings.message_kib_max * 1024)
         while (frame := await self._receive(frames)) is not None:
-            reply = await self._answer(frame)
+            reply = PROBE
+            if frame.data != PROBE:
+                self._admit(sender)
+                reply = await self._answer(frame)
             with trio.fail_after(_SEND_S):
                 await stream.send_all(framed(reply))
 

@@ -18,6 +18,8 @@ A connection may stay idle between messages for any time, because an interface e
 a quiet night. Idle connections cannot crowd out a sender: the listener keeps at most `CONNECTIONS_MAX` of them, and
 closes the one that has waited longest to make room.
 """
+PROBE = b"p2pledger doctor"
+"""The content of the frame with which `doctor` tries the receiver, which sends it back."""
 
 
 @dataclass(frozen=True, slots=True)

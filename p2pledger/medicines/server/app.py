@@ -4,12 +4,8 @@ Whoever has the token acts for the organisation and can read all of its events.
 """
 
 import secrets
-from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
-import trio
-from anycorn.config import Config as ServerConfig
 from starlette.applications import Starlette
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.requests import Request
@@ -18,11 +14,10 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.http.health import health_routes
-from p2pledger.http.server import serve_at
 from p2pledger.medicines.server.capture import CAPTURE_HEADERS, EpcisCaptureHandler
 from p2pledger.medicines.server.problems import EpcisProblem, not_found, problem_of
 from p2pledger.medicines.server.query import RESOURCES, EpcisQueryHandler, collection
-from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.primitives.errors import P2PLedgerError
 
 VERSIONS = {"GS1-EPCIS-Version": "2.0.0", "GS1-CBV-Version": "2.0.0"}
 
@@ -74,20 +69,3 @@ def _admitted(scope: Scope, token: bytes, inner: ASGIApp) -> ASGIApp:
 
 async def _no_subscriptions(request: Request) -> Response:
     raise EpcisProblem(501, "ImplementationException", "subscriptions are not supported; poll with GE_recordTime")
-
-
-async def serve_epcis(app: ASGIApp, listen: str, certificate: Path | None, started: Callable[[str], None]) -> None:
-    """Serve until cancelled. Raises ConfigError.
-
-    There is no access log, because it would contain serial numbers and trading partners.
-    """
-    config = ServerConfig()
-    config.bind, config.accesslog, config.errorlog, config.include_server_header = [listen], None, None, False
-    if certificate is not None:
-        config.certfile = config.keyfile = str(certificate)
-    async with trio.open_nursery() as nursery:
-        try:
-            places = await nursery.start(serve_at, app, config)
-        except OSError as error:
-            raise ConfigError(f"cannot serve at {listen}: {error}; check --listen and --certificate") from error
-        started(places[0])

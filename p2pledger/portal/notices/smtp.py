@@ -92,14 +92,19 @@ class MailServer:
         # The thread can wait for minutes, so it must neither delay a shutdown nor use up trio's shared thread pool.
         await trio.to_thread.run_sync(self._send, mail, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
-    def _send(self, mail: OutgoingMail) -> None:
+    async def check(self) -> None:
+        """Connect and log in, without sending anything. Raises Unavailable."""
+        await trio.to_thread.run_sync(self._send, None, abandon_on_cancel=True)
+
+    def _send(self, mail: OutgoingMail | None) -> None:
         try:
             with closing(self._connect()) as server:
                 if self.security == "starttls":
                     server.starttls(context=self._tls())
                 if self.login is not None:
                     server.login(*self.login)
-                self._transfer(server, mail)
+                if mail is not None:
+                    self._transfer(server, mail)
                 with suppress(OSError):
                     _set_timeout(server, QUIT_S)
                     server.quit()

@@ -43,12 +43,14 @@ class RelyingParty:
 
     def __post_init__(self) -> None:
         """Raise ConfigError unless both URLs are secure and `base` is an origin."""
-        for name, url in (("--base", self.base), ("--issuer", self.issuer)):
+        for name, url in (("staff.base or --base", self.base), ("hospital.issuer or --issuer", self.issuer)):
             if not is_secure_url(url):
                 raise ConfigError(f"{name} {url!r} must be an https URL; http is allowed only for localhost")
         parts = urlsplit(self.base)
         if self.base != f"{parts.scheme}://{parts.netloc}".lower().removesuffix(":443"):
-            raise ConfigError(f"--base {self.base!r} must be an origin without a path, like https://staff.example.org")
+            raise ConfigError(
+                f"staff.base or --base {self.base!r} must be an origin without a path, like https://staff.example.org"
+            )
 
     @property
     def realm(self) -> str:

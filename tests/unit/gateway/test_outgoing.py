@@ -24,7 +24,7 @@ from p2pledger.http import routing
 from p2pledger.http.client import client, get, post
 from p2pledger.http.errors import RequestError
 from p2pledger.http.outgoing import NO_SETTINGS, load_outgoing
-from p2pledger.http.outgoing_settings import OutgoingSection
+from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.portal import gateway_client
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.notices.relay import forwarding_route

@@ -11,7 +11,7 @@
 
   async function examine() {
     const headers = { authorization: `Bearer ${sessionStorage.getItem('operator')}` }
-    const answer = await fetch('./doctor.json', { headers, signal: AbortSignal.timeout(30_000) })
+    const answer = await fetch('./doctor.json', { headers, signal: AbortSignal.timeout(90_000) })
     if (answer.ok) return answer.json()
     const wrong = told.consortium.wrongSecret
     throw new Declined(answer.status, answer.status < 500 ? wrong : await answer.text())

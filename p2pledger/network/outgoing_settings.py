@@ -1,11 +1,11 @@
-"""Define the settings for outgoing HTTP requests. `outgoing.py` validates and applies them."""
+"""Define the settings for outgoing HTTP requests. `http/outgoing.py` validates and applies them."""
 
 import msgspec
 
 
 class OutgoingSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The proxy and the client certificate for HTTPS requests to other servers. The portal reads the same table from
-    the file in its option `--outgoing`.
+    """The proxy and the client certificate for HTTPS requests to other servers. In config.toml it applies to
+    gateway, portal and consoles, and its paths must be absolute.
     """
 
     proxy: str = ""

@@ -1,0 +1,106 @@
+"""The services that the sections of config.toml switch on: check their settings, and run those that share a process."""
+
+from functools import partial
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.services.adt import require_adt_library
+from p2pledger.cli.services.gateway import require_gateway_libraries
+from p2pledger.cli.services.scim import require_scim_libraries
+from p2pledger.cli.services.staff import staff_server
+from p2pledger.custodian.adt.settings import load_guards
+from p2pledger.custodian.daemon import failover_replicas_of, gateways_of, partner_keys
+from p2pledger.custodian.node_client import OwnNode
+from p2pledger.hospital import derived
+from p2pledger.hospital.findings import watch_findings
+from p2pledger.node.config import Config
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.records.vault import Vault
+from p2pledger.service.register import with_listing
+from p2pledger.service.runner import Serve, Service
+
+_log = structlog.get_logger()
+
+
+def check_sections(connection: Connection) -> None:
+    """Raise ConfigError for settings with which a service would refuse to start."""
+    try:
+        _check_sections(connection)
+    except InvalidInput as error:
+        raise ConfigError(str(error)) from error
+
+
+def _check_sections(connection: Connection) -> None:
+    home = connection.home()
+    config = home.config
+    if config.adt != Config().adt:
+        load_guards(config.adt, home.layout.root)
+    failover_replicas_of(home)
+    gateways_of("vault.gateways", config.vault.gateways)
+    partner_keys(config)
+    derived.record_numbers(config)
+    if config.is_hospital and config.adt.systems:
+        require_adt_library()
+    if config.gateway or config.portal.base:
+        require_gateway_libraries()
+    if config.gateway:
+        from p2pledger.gateway.config import validate_config
+
+        validate_config(derived.gateway_settings(home), f"[gateway] in {home.layout.config}")
+    if config.portal.base:
+        from p2pledger.portal.servers import origin_of
+
+        for text in derived.portal_options(home).servers:
+            origin_of(text.partition("=")[2])
+    if config.staff.base:
+        staff_server(connection, derived.staff_options(home))
+    if config.notices.smtp:
+        from p2pledger.portal.notices.service import NoticeService
+
+        NoticeService(home, config.notices, derived.portal_url(config)).mail_server()
+    if config.scim.base:
+        require_scim_libraries()
+        from p2pledger.scim.server import scim_port
+
+        scim_port(config.scim, home.layout.root)
+
+
+def further_services(connection: Connection, node: OwnNode, vault: Vault) -> dict[str, Serve]:
+    """Return the services that run in the vault service's process. All of them need the organisation's keys."""
+    home, config = node.home, node.home.config
+
+    async def adt(service: Service) -> None:
+        require_adt_library()
+        from p2pledger.custodian.adt.service import serve_adt
+
+        await serve_adt(node, service)
+
+    async def staff(service: Service) -> None:
+        server = await trio.to_thread.run_sync(staff_server, connection, derived.staff_options(home))
+        await server.serve(node, vault, lambda url: _log.info("staff_started", listen=url), service)
+
+    async def notices(service: Service) -> None:
+        require_gateway_libraries()
+        from p2pledger.portal.notices.service import NoticeService
+
+        server = NoticeService(home, config.notices, derived.portal_url(config))
+        await server.serve(
+            lambda: node.ledger, lambda: node.account, lambda url: _log.info("notices_started", listen=url), service
+        )
+
+    async def scim(service: Service) -> None:
+        require_scim_libraries()
+        from p2pledger.scim.server import serve_scim
+
+        await serve_scim(home, config.scim, service)
+
+    known: dict[str, Serve] = {"adt": adt, "staff": staff, "notices": notices, "scim": scim}
+    found = {
+        one.kind: with_listing(known[one.kind], home.layout.root, replace(one, is_configured=True))
+        for one in derived.configured_services(config)
+        if one.kind in known and (one.kind != "adt" or config.is_hospital)
+    }
+    return found | ({"doctor": partial(watch_findings, home)} if config.ops.doctor_every_s else {})

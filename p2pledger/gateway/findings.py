@@ -1,0 +1,58 @@
+"""Tell `doctor` what is wrong at a running gateway, on the ops port's route /checks."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+import trio
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from p2pledger.client.discovery import fetch_address_book
+from p2pledger.client.requests import FAULTS
+from p2pledger.client.validator_addresses import with_published_validators
+from p2pledger.gateway.health import check_running
+from p2pledger.gateway.store import gateway_stores
+from p2pledger.gateway.wiring import GatewaySetup, RunningGateway
+from p2pledger.store.checks import StoreFinding, StoreReport, examine
+
+
+def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
+    """Return the route. It makes the checks of `gateway check`, apart from those that read records."""
+
+    async def answer(_: Request) -> Response:
+        report = await trio.to_thread.run_sync(examine_store, setup, abandon_on_cancel=True)
+        found = [*findings_of(setup, report, await check_running(setup, running)), *await _unused_nodes(setup, running)]
+        return JSONResponse([one._asdict() for one in found])
+
+    return Route("/checks", answer)
+
+
+def examine_store(setup: GatewaySetup) -> StoreReport:
+    """Examine the gateway's database. Blocks."""
+    return examine(gateway_stores(setup.folder, setup.config.store))
+
+
+def findings_of(setup: GatewaySetup, report: StoreReport, results: Mapping[str, str]) -> Iterator[StoreFinding]:
+    """Put the state of a gateway's database, and the results of its checks, into `doctor`'s words."""
+    folder = setup.folder
+    for one in report.findings:
+        yield one._replace(reason=f"its gateway in {folder}: {one.reason}")
+    if setup.config.store.url and not setup.config.exports.store:
+        remedy = 'set its exports.store to a place that all gateways share, or to "exports" if there is only one'
+        yield StoreFinding("its gateway refuses bulk exports, because it uses a database", remedy, is_fault=False)
+    remedy = f"correct that service or the gateway's settings, and run 'p2pledger gateway check {folder}'"
+    for name, result in results.items():
+        if result != "ok":
+            yield StoreFinding(f"its gateway fails the check '{name}': {result}", remedy)
+
+
+async def _unused_nodes(setup: GatewaySetup, running: RunningGateway) -> list[StoreFinding]:
+    if setup.config.ledger.published:
+        with trio.move_on_after(running.check_s), suppress(*FAULTS):
+            book, charters = await fetch_address_book(running.ledger), running.ledger.epochs.charters
+            if unused := with_published_validators(setup.nodes, book, charters)[len(setup.nodes) :]:
+                names = ", ".join(node.name for node in unused)
+                reason = f"its gateway started before {names} published a node, and cannot fall back on those"
+                return [StoreFinding(reason, "restart the gateway", is_fault=False)]
+    return []
