@@ -24,7 +24,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_ms
-from p2pledger.demo.ports import reserve
+from p2pledger.demo.ports import reserve_any
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
 from p2pledger.gateway.config import LimitsSection, VaultsSection, load_config
@@ -287,14 +287,8 @@ async def _enter(cluster: Cluster, member: str, upstream: str, patients: Mapping
 
 
 async def free_port() -> int:
-    """Reserve an unused port, for a server whose address must be known before it starts.
-
-    The port lies below the ephemeral range, so that no outgoing connection takes it in the meantime.
-    """
-    while True:
-        port = 20_000 + secrets.randbelow(12_000)
-        if reserve(port):
-            return port
+    """Reserve an unused port, for a server whose address must be known before it starts."""
+    return reserve_any()
 
 
 async def served(nursery: trio.Nursery, app: Starlette, port: int = 0) -> str:

@@ -1,5 +1,6 @@
 """Reserve a port for a server whose address must be known before it starts."""
 
+import secrets
 import socket
 
 
@@ -20,3 +21,10 @@ def reserve(port: int) -> bool:
             listener.accept()[0].close()  # The end that closes first is the one that waits.
             client.recv(1)
     return True
+
+
+def reserve_any() -> int:
+    """Reserve an unused port below the ephemeral range, where no outgoing connection takes it in the meantime."""
+    while not reserve(port := 20_000 + secrets.randbelow(12_000)):
+        pass
+    return port
