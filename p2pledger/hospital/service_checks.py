@@ -103,8 +103,7 @@ class _ServiceCheck:
             if self.may_be_elsewhere and not await self._public_failure(home, health, now_ms):
                 health.note(reason, "unless it runs only on other machines, start it")
             else:
-                has_moved = self.file is not None and not listing.is_configured
-                gone = f". If it no longer runs on this machine, delete {self.file}" if has_moved else ""
+                gone = f". If it no longer runs on this machine, delete {self.file}" if self.file else ""
                 health.fail(reason, f"read its log, and start it{gone}")
             return health
         if failure := await self._public_failure(home, health, now_ms):

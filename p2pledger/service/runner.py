@@ -117,6 +117,7 @@ class Runner:
         self.signal = 0
         """The signal that has asked the process to stop."""
         self._stop_asked, self._main_started = trio.Event(), trio.Event()
+        self._is_announced = False
         self._main = Service(self, trio.Event(), self._main_started.set)
 
     def stop(self) -> None:
@@ -163,6 +164,7 @@ class Runner:
                     await event.wait()
             if self._signals:
                 nursery.start_soon(run_watchdog)
+            self._is_announced = True
             self._post()
             task_status.started(self.ports)
             await self._stop_asked.wait()
@@ -199,7 +201,7 @@ class Runner:
             await trio.sleep(POST_EVERY_S)
 
     def _post(self) -> None:
-        is_serving = self._main.is_started and not self._stop_asked.is_set()
+        is_serving = self._is_announced and not self._stop_asked.is_set()
         checks = self._main.readiness() if is_serving else {"listening": False}
         self.board.post(HealthFacts(checks, {"version": __version__}, [*filter(None, self.troubles.values())]))
 

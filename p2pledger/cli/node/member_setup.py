@@ -17,7 +17,7 @@ _Step = tuple[str, str]
 
 
 @click.command()
-@click.option("--offline", is_flag=True, help="Only write the folders; ask no node and no database.")
+@click.option("--offline", is_flag=True, help="Only write the folders, as before a first start or after a restore.")
 @with_connection
 def setup(connection: Connection, offline: bool) -> None:
     """Set up the hospital that config.toml describes. Run it again after each change, and restart the services.
@@ -37,7 +37,7 @@ def setup(connection: Connection, offline: bool) -> None:
             f"{home.layout.config} has no section [hospital]. The guide 'Set up a whole hospital' has an example"
         )
     check_sections(connection)
-    steps = dict(_check_staff_list(home))
+    steps = {} if offline else dict(_check_staff_list(home))
     try:
         steps.update(_write_folders(home))
     except OSError as error:
