@@ -5,7 +5,6 @@ It runs as a process of its own: a check that hangs can then be killed, and a lo
 
 import json
 import sys
-from collections import Counter
 from collections.abc import Iterator
 
 import structlog

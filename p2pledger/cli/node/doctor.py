@@ -1,6 +1,7 @@
 """`p2pledger doctor`: diagnose the consortium and suggest remedies."""
 
 import sys
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -8,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from collections import Counter
 from p2pledger.cli.common import clock
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.exit_statuses import FAILURE, UNREACHABLE

@@ -45,7 +45,7 @@ _TRY_LATER = 75
 _TRANSACTION_ENTRIES = 500
 
 
-class Member:
+class RunningMember:
     """A member's home and its processes."""
 
     def __init__(self, launcher: Launcher, name: str, home: Path, resources: ExitStack) -> None:
@@ -112,7 +112,7 @@ class Member:
         return False
 
 
-class Hospital(Member):
+class Hospital(RunningMember):
     """A member with all services."""
 
     def install(self, mode: Mode, upstream: str | None, *, has_pages: bool) -> None:

@@ -7,7 +7,7 @@ from itertools import permutations
 from pathlib import Path
 
 from p2pledger.demo.participants import MEMBERS, A, B
-from p2pledger.demo.reference.hospital import Hospital, Member, Mode
+from p2pledger.demo.reference.hospital import Hospital, Mode, RunningMember
 from p2pledger.demo.reference.launcher import Launcher
 
 
@@ -33,7 +33,7 @@ class Plan:
 class Region:
     """The running members, by name."""
 
-    members: Mapping[str, Member]
+    members: Mapping[str, RunningMember]
     hospitals: Mapping[str, Hospital]
 
     @property
@@ -54,7 +54,9 @@ def open_region(folder: Path, plan: Plan | None = None) -> Iterator[Region]:
     with ExitStack() as resources, closing(Launcher()) as launcher:
         homes = _found(launcher, folder.absolute() / "consortium", plan)
         hospitals = {name: Hospital(launcher, name, homes[name], resources) for name in (A, B)[: len(plan.modes)]}
-        members = {name: hospitals.get(name) or Member(launcher, name, home, resources) for name, home in homes.items()}
+        members = {
+            name: hospitals.get(name) or RunningMember(launcher, name, home, resources) for name, home in homes.items()
+        }
         for member in members.values():
             member.start("node")
         for name in members.keys() - hospitals.keys():
