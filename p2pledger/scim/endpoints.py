@@ -1,6 +1,7 @@
 """Answer SCIM requests: check the provider's token, and hand the request to the library. HTTP is in `server.py`."""
 
 import json
+import re
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -37,8 +38,12 @@ from p2pledger.custodian.service.staff_pushed import is_valid_token
 from p2pledger.primitives.errors import StoreError, Unavailable
 from p2pledger.scim.dialects import deactivates, normalise, normalised_filter
 from p2pledger.scim.storage import DatabaseStorage
+from p2pledger.scim.unused_attributes import patch_of, split_patch, split_user
 
 PAGE_MAX = 500
+_USER = re.compile(r"/Users(/[\w-]*)?")
+_UNUSED_MAX = 100
+"""The most attributes of one request that are tried one by one. The schemas have about 70, with sub-attributes."""
 _CONFIG = ServiceProviderConfig(
     patch=Patch(supported=True),
     bulk=Bulk(supported=False, max_operations=0, max_payload_size=0),
@@ -124,7 +129,7 @@ class ScimEndpoints:
             normalise(body)
             request = replace(request, body=json.dumps(body).encode())
         try:
-            return self._handler.handle(request)
+            return self._handle(request, body)
         except Exception as error:
             # A leaver must not keep access because another attribute in the same request is wrong.
             is_invalid = not isinstance(error, SCIMException) or error.status in (400, 409)
@@ -132,6 +137,31 @@ class ScimEndpoints:
                 with self._service.provider:
                     self._storage.deactivate(self._service.match(request).resource_id or "")
             raise
+
+    def _handle(self, request: ScimRequest, body: Any) -> ScimResponse:
+        """Handle a request. If a user is invalid, store the attributes that we use, and then each other valid one."""
+        try:
+            return self._handler.handle(request)
+        except SCIMException as error:
+            is_invalid = error.status == HTTPStatus.BAD_REQUEST and error.scim_type != "invalidPath"
+            if not is_invalid or not _USER.fullmatch(request.path) or not isinstance(body, dict):
+                raise
+            used, unused = split_patch(body) if request.method == "PATCH" else split_user(body)
+            if not 0 < len(unused) <= _UNUSED_MAX:
+                raise
+        first = replace(request, body=json.dumps(used).encode(), method="GET" if used is None else request.method)
+        response = self._handler.handle(first)
+        path = f"/Users/{(response.body or {})['id']}"
+        for operation in unused:
+            patch = replace(
+                request, method="PATCH", path=path, headers={}, body=json.dumps(patch_of([operation])).encode()
+            )
+            try:
+                patched = self._handler.handle(patch)
+                response = replace(response, body=patched.body, headers={**response.headers, **patched.headers})
+            except SCIMException as error:
+                log.warning("scim_attribute_ignored", reason=error.scim_type)
+        return response
 
 
 def error_response(status: HTTPStatus, detail: str) -> ScimResponse:

@@ -13,6 +13,9 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 
+SEVERAL_ROLES = "SEVERAL ROLES"
+"""The column under which `gateway check` lists each person who has more than one role of the ledger."""
+
 
 class ScimUser(Record, frozen=True):
     """The attributes of a user that decide about access."""
@@ -83,6 +86,10 @@ def row_of(where: str, user: ScimUser, groups: Sequence[str], rules: StaffRules)
                 row.readings.append(Reading(column, name, Meaning.BREAKS_GLASS))
             if role or not may_break:
                 row.readings.append(Reading(column, name, Meaning.ROLE if role else Meaning.NO_ROLE))
+    roles = [*dict.fromkeys(filter(None, map(rules.role, (*user.roles, *groups))))]
+    if len(roles) > 1 and user.is_active:  # Some of Entra ID's mappings add the new role and never remove the old one.
+        value = f"{user.user_name or subject}: {roles[0]} counts, not {' or '.join(roles[1:])}"
+        row.readings.append(Reading(SEVERAL_ROLES, value, Meaning.ROLE))
     return row
 
 
