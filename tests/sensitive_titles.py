@@ -1,4 +1,4 @@
-"""`python -m tests.sensitive_titles FILE`: what `fhir/default_codes.py` makes of ICD-10-CM, by the official titles.
+"""`python -m tests.sensitive_titles FILE`: what `fhir/tables/codes.toml` makes of ICD-10-CM, by the official titles.
 
 FILE is the list of codes that the CDC publishes each year (`icd10cm-codes-2026.txt`: a code and its title in each line,
 public domain). Printed are the codes whose title speaks of something sensitive and that the table calls normal. Not all
@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from p2pledger.fhir.code_tables import ICD_10
+from p2pledger.fhir.code_systems import ICD_10
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 
 WORDS = {

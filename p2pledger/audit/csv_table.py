@@ -14,9 +14,10 @@ COLUMNS = (
     *("released", "released_records", "released_by", "first_reported"),
     "reader",
 )
+ENCODING = "utf-8-sig"
 _FORMULA = {
     separator: re.compile(rf"""(?:^|(?<=[{other}\t\r\n]))(?=[" ]*[=+@-])|^(?=[\t\r])""")
-    for separator, other in ((",", ";"), (";", ","))
+    for separator, other in ((",", ";"), (";", ","), ("\t", ",;"))
 }
 """Where a formula could begin. A spreadsheet that expects the other separator also splits a value that is in quotes."""
 _DECIMAL_COMMA = re.compile(
@@ -39,8 +40,12 @@ def table(columns: Sequence[str], rows: Iterable[Iterable[object]], separator: s
 
     Whatever a spreadsheet could take for a formula gets an apostrophe before it.
     """
-    lines = (separator.join(_cell(value, separator) for value in row) + "\r\n" for row in chain([columns], rows))
-    return "".join(lines).encode("utf-8-sig")
+    return "".join(csv_line(row, separator) for row in chain([columns], rows)).encode(ENCODING)
+
+
+def csv_line(row: Iterable[object], separator: str) -> str:
+    """Return one row as `table` writes it, for adding to a file."""
+    return separator.join(_cell(value, separator) for value in row) + "\r\n"
 
 
 def _values(row: DescribedLine) -> list[object]:

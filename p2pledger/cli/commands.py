@@ -60,6 +60,7 @@ SECTIONS = {
     ),
     "Records": (
         TopLevelCommand("record", "records.record:record", "Ingest, read and export health records."),
+        TopLevelCommand("labels", "records.labels:labels", "Build the tables that say which codes are sensitive."),
         TopLevelCommand("erase", "records.erase:erase", "Request, decide, carry out and certify erasures."),
         TopLevelCommand("vault", "records.vault:vault", "Serve, back up and repair the store of encrypted records."),
     ),

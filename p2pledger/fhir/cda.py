@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 
-from p2pledger.fhir.code_tables import ICD_10
+from p2pledger.fhir.code_systems import readings, split_code, url_of_oid
 from p2pledger.fhir.concepts import Concept
 from p2pledger.fhir.xml_text import check_size, parse_xml
 from p2pledger.primitives.errors import InvalidInput
@@ -17,21 +17,10 @@ from p2pledger.primitives.errors import InvalidInput
 _NAME_MAX = 300
 _HEAD_BYTES = 64 * 1024
 _ROOT = "ClinicalDocument"
-_CONFIDENTIALITY, _ACT_CODE = "urn:oid:2.16.840.1.113883.5.25", "http://terminology.hl7.org/CodeSystem/v3-ActCode"
+_CONFIDENTIALITY = "urn:oid:2.16.840.1.113883.5.25"
 _HL7_VOCABULARY = "urn:oid:2.16.840.1.113883.5."
-"""The code systems for statuses, roles and the like. Only the two above can say that something is sensitive."""
-_SYSTEMS = {
-    "2.16.840.1.113883.4.1": "http://hl7.org/fhir/sid/us-ssn",
-    "2.16.840.1.113883.4.6": "http://hl7.org/fhir/sid/us-npi",
-    "2.16.840.1.113883.5.4": _ACT_CODE,
-    "2.16.840.1.113883.6.1": "http://loinc.org",
-    "2.16.840.1.113883.6.12": "http://www.ama-assn.org/go/cpt",
-    "2.16.840.1.113883.6.96": "http://snomed.info/sct",
-    "2.16.840.1.113883.6.103": "http://hl7.org/fhir/sid/icd-9-cm",
-    "2.16.840.1.113883.12.292": "http://hl7.org/fhir/sid/cvx",
-}
-"""FHIR's names for OIDs, so that one row of a code table serves both. `code_tables` knows further ones."""
-_NAMED_ICD_10 = re.compile(r"icd.?10(?!.*pcs)", re.IGNORECASE)
+"""The code systems for statuses, roles and the like. Only Confidentiality and ActCode can be sensitive."""
+_NULL_FLAVOR = "http://terminology.hl7.org/CodeSystem/v3-NullFlavor"
 _PEOPLE = frozenset(
     {"recordTarget", "author", "informant", "custodian", "informationRecipient", "legalAuthenticator", "authenticator"}
     | {"dataEnterer", "performer", "assignedEntity", "associatedEntity"}
@@ -175,19 +164,18 @@ class _Reader:
             attributes.get("representation") == "B64"
         )
         if name == "confidentialityCode" or (name, parent.name) == ("translation", "confidentialityCode"):
-            system, code, _ = _coding(attributes)
-            document.confidentiality[system or _CONFIDENTIALITY, code] = None
+            document.confidentiality[_confidentiality(attributes)] = None
         elif element.is_person or parent.is_empty_section:  # The heading of an empty section says nothing.
             return
         elif element.code is not None:
             if name == "translation":
-                element.code.codings.append(_coding(attributes))
+                element.code.codings += _codings(attributes)
             elif (name, parent.name) == ("value", "qualifier"):  # "History of", say, which is qualified by the disease.
-                self._keep_code(_Code([_coding(attributes)]), has_names=not element.is_reaction)
+                self._keep_code(_Code(_codings(attributes)), has_names=not element.is_reaction)
             elif name == "reference":
                 element.code.reference = attributes.get("value", "").removeprefix("#")
         elif name in ("code", "value") or "codeSystem" in attributes:
-            element.code = _Code([_coding(attributes)])
+            element.code = _Code(_codings(attributes))
         element.identifier = attributes.get("ID", "")
         if element.identifier or name in ("title", "originalText") or (name == "name" and parent.name in _NAMED_THINGS):
             element.text = ""
@@ -233,19 +221,35 @@ class _Reader:
 
 
 def _coding(attributes: Mapping[str, str]) -> Coding:
-    oid = attributes.get("codeSystem", "").strip()
-    # Some national editions of ICD-10 get a new OID every year, so only their names tell what they are.
-    system = (
-        ICD_10 if oid not in _SYSTEMS and _NAMED_ICD_10.match(attributes.get("codeSystemName", "")) else system_of(oid)
-    )
+    system = system_of(attributes.get("codeSystem", "").strip())
     return system, attributes.get("code", "").strip()[:_NAME_MAX], attributes.get("displayName", "")[:_NAME_MAX]
+
+
+def _confidentiality(attributes: Mapping[str, str]) -> tuple[str, str]:
+    """Return the security label in a confidentiality code. A null flavour restricts until a hospital classifies it."""
+    system, code, _ = _coding(attributes)
+    if not code and "nullFlavor" in attributes:
+        return _NULL_FLAVOR, attributes["nullFlavor"][:_NAME_MAX]
+    return system or _CONFIDENTIALITY, code
+
+
+def _codings(attributes: Mapping[str, str]) -> list[Coding]:
+    """Return an element's coding. If only its `codeSystemName` tells what it is, return it under that name too."""
+    system, code, display = coding = _coding(attributes)
+    name = attributes.get("codeSystemName", "")[:_NAME_MAX]
+    is_told_by_name = _is_readable(name, code) and not _is_readable(system, code)
+    return [coding, (name, code, display)] if is_told_by_name else [coding]
+
+
+def _is_readable(system: str, code: str) -> bool:
+    return any(readings(system, split_code(system, code)[0]))
 
 
 def system_of(root: str) -> str:
     """Return FHIR's name for an OID or a UUID."""
     if not root or ":" in root:
         return root
-    return _SYSTEMS.get(root) or (f"urn:uuid:{root.lower()}" if "-" in root else f"urn:oid:{root}")
+    return url_of_oid(root) or (f"urn:uuid:{root.lower()}" if "-" in root else f"urn:oid:{root}")
 
 
 def _identifier(attributes: Mapping[str, str]) -> Identifier | None:

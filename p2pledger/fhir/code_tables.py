@@ -9,49 +9,54 @@ names of concepts that have no known code. Under `tag:SYSTEM`, it is a security 
 `none` is the system of a coding that gives none.
 """
 
-import hashlib
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
+from p2pledger.fhir.code_systems import NDC, NO_SYSTEM, TAG, TEXT, canonical, is_clinical_system, readings, split_code
 from p2pledger.fhir.concepts import Concept, concepts
 from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, Label
 from p2pledger.fhir.terms import Term, TermIndex, index_terms, labels_of_text
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.json_text import read_json
-from p2pledger.primitives.table import read_rows
 
-ICD_10 = "http://hl7.org/fhir/sid/icd-10"
-NDC = "http://hl7.org/fhir/sid/ndc"
-TEXT, TAG, NO_SYSTEM = "text", "tag:", "none"
 UNDECIDED = "?"
 """The label of a row that somebody has yet to classify. Such a row is skipped."""
 UNCLASSIFIED = "unclassified.csv"
 """The table to which unknown codes are added as undecided rows."""
-COLUMNS = ("system|code system", "code", "label|labels")
-_ALIASES: Mapping[str, str] = {
-    "": NO_SYSTEM,
-    "urn:oid:2.16.840.1.113883.6.69": NDC,
-    "urn:oid:2.16.840.1.113883.6.96": "http://snomed.info/sct",
-    "urn:oid:2.16.840.1.113883.6.1": "http://loinc.org",
-    "urn:oid:2.16.840.1.113883.6.88": "http://www.nlm.nih.gov/research/umls/rxnorm",
-    "urn:oid:2.16.840.1.113883.6.73": "http://www.whocc.no/atc",
-    "urn:oid:2.16.840.1.113883.6.3": ICD_10,
-    "urn:oid:2.16.840.1.113883.6.90": ICD_10,
-}
-_NOT_CLINICAL = (
-    "http://terminology.hl7.org/",
-    "http://hl7.org/fhir/",
-    "http://unitsofmeasure.org",
-    "urn:ietf:",
-    "urn:iso:",
-)
-"""Code systems for statuses, roles, units and languages, which need no classification."""
-_CLINICAL = ("http://hl7.org/fhir/sid/", "http://hl7.org/fhir/ndfrt")
+_ORDINARY, _ORDINARY_UNLESS_NAMED = -1, -2
+"""The ranks of codes that are ordinary because nothing made them sensitive. Any row overrides these, even a `*`."""
+_PREFIX_MAX = 5
 
 Labels = tuple[Label, ...]
+
+
+class Match(NamedTuple):
+    """What a table says about a code."""
+
+    rank: int
+    """The higher, the more specific the row is."""
+    labels: Labels
+    is_final: bool
+    """False if the names of the concept can add further labels."""
+
+
+class PackedCodes:
+    """A set of codes that stays in the sorted lines of its file, so a million codes load at once and take 15 MB."""
+
+    def __init__(self, text: str) -> None:
+        self._lines = [f" {line} " for line in text.splitlines()]
+        self._has_prefixes = "*" in text
+
+    def __contains__(self, code: str) -> bool:
+        after = bisect_right(self._lines, f" {code}!")
+        return after > 0 and " " not in code and f" {code} " in self._lines[after - 1]
+
+    def has_prefix_of(self, code: str) -> bool:
+        """Return whether an entry such as `I10*` covers the code."""
+        return self._has_prefixes and any(f"{code[:length]}*" in self for length in range(1, _PREFIX_MAX + 1))
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +69,23 @@ class CodeTable:
     """Labels by code system and exact code."""
     beginnings: Mapping[str, Mapping[str, Labels]]
     """Labels by code system and code prefix."""
-    terms: TermIndex = field(default_factory=dict)
+    terms: TermIndex = field(default_factory=TermIndex)
     more: Mapping[str, Callable[[], "CodeTable"]] = field(default_factory=dict)
     """For some systems, a function that returns further rows. They are loaded only when a record needs them."""
+    ordinary: Mapping[str, PackedCodes] = field(default_factory=dict)
+    """The remaining codes of each classification from which the table was derived."""
+    reads_names: bool = False
+    """Whether names still count. A whole release has broad codes such as "Referral", whose text says what for."""
+    systems: Mapping[str, str] = field(default_factory=dict)
+    """For each of a hospital's own names of code systems, the system that it stands for."""
+    problems: tuple[str, ...] = ()
+    """Why the table cannot do all that its author meant, each with the file and the row."""
+    waiting_tags: tuple[tuple[str, str], ...] = ()
+    """The security labels in its undecided rows."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.codes or self.beginnings or self.terms.by_stem or self.ordinary or self.systems)
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -78,7 +97,7 @@ class CodeTable:
         beginnings: dict[str, dict[str, Labels]] = {}
         terms = list[Term]()
         for system, code, labels in rows:
-            known = _system(system)
+            known = canonical(system)
             if known == TEXT:
                 terms.append(Term.of(code, labels))
             elif code.endswith("*"):
@@ -97,37 +116,67 @@ class CodeTable:
         for length in range(len(code), -1, -1) if beginnings else ():
             if code[:length] in beginnings:
                 return length, beginnings[code[:length]]
-        found = self.more[system]().find(system, code) if system in self.more else None
-        # These rows were classified by their names alone, so even the `*` of an earlier table overrides an `N`.
-        return (-1, found[1]) if found is not None and found[1] == ("N",) else found
+        return None
+
+    def match(self, system: str, code: str) -> Match | None:
+        """Look a code up in the rows, then among the ordinary codes, and then in the tables that load on demand."""
+        if (row := self.find(system, code)) is not None:
+            return Match(*row, is_final=not self.reads_names)
+        if (ordinary := self.ordinary.get(system)) is not None:
+            is_listed = code in ordinary or (system == NDC and code.rpartition("-")[0] in ordinary)
+            if is_listed and not self.reads_names:
+                return Match(_ORDINARY, ("N",), is_final=True)
+            if is_listed or ordinary.has_prefix_of(code):
+                return Match(_ORDINARY_UNLESS_NAMED, ("N",), is_final=False)
+        return self.more[system]().match(system, code) if system in self.more and system != TEXT else None
 
 
 def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set[Label], bool]:
     """Return the security labels that a resource's codes and names imply, and whether the resource is unclassified.
 
     It is unclassified if it has clinical codes, but none that a code table knows. Codes count at any depth, except in
-    `meta`. The names of a concept count only if no table knows any of its codes.
+    `meta`. The names of a concept count unless a table has the final word on one of its codes.
     """
-    found: set[Label] = set()
-    is_clinical, known = False, set[tuple[str, str]]()
-    for system, code in codings({name: member for name, member in resource.items() if name != "meta"}):
-        if (labels := look_up(system, code, tables)) is not None:
-            found.update(labels)
-            known.add((system, code))
-        is_clinical |= is_clinical_system(system)
+    content = {name: member for name, member in resource.items() if name != "meta"}
+    matches = {coding: best_match(*coding, tables) for coding in codings(content)}
+    found = {label for match in matches.values() if match for label in match.labels}
     for concept in concepts(resource):
-        if any(code and (system, code) in known for system, code, _ in concept.codings):
-            continue
-        if (names := concept.names) and not is_known(concept, tables):
-            found.update(*(labels_of_text(name, _term_indexes(tables)) for name in names))
-    return found - {"N"}, is_clinical and not known
+        own = (matches.get((system, code)) for system, code, _ in concept.codings if code)
+        if not any(match and match.is_final for match in own):
+            found.update(*(labels_of_text(name, term_indexes(tables)) for name in concept.names))
+    return found - {"N"}, not any(matches.values()) and any(is_clinical_system(system) for system, _ in matches)
 
 
 def look_up(system: str, code: str, tables: Sequence[CodeTable]) -> Labels | None:
     """Return the labels of the most specific row for a code, or None if no table knows it."""
-    known = _system(system)
-    rows = [row for table in tables for one in _spellings(known, code) if (row := table.find(known, one)) is not None]
-    return max(rows, key=lambda row: row[0])[1] if rows else None
+    match = best_match(system, code, tables)
+    return None if match is None else match.labels
+
+
+def best_match(system: str, code: str, tables: Sequence[CodeTable]) -> Match | None:
+    """Look a code up under its system's own name, and in the classification of which that is an edition."""
+    own = canonical(system)
+    meant = next((table.systems[own] for table in tables if own in table.systems), system)
+    parts = split_code(meant, code)
+    if parts != [code]:  # A row may spell a code with its marks, or a pair of codes, just as the records do.
+        exact = (table.codes.get(own, {}).get(_spellings(own, code)[0]) for table in tables)
+        if labels := next(filter(None, exact), None):
+            return Match(len(code), labels, is_final=True)
+    found = [_best_of([*readings(meant, part), (canonical(meant), part), (own, part)], tables) for part in parts]
+    return found[0] if len(found) == 1 else _joined(found)
+
+
+def _best_of(spelt: Sequence[tuple[str, str]], tables: Sequence[CodeTable]) -> Match | None:
+    keys = [(system, one) for system, code in dict.fromkeys(spelt) for one in _spellings(system, code)]
+    matches = [match for table in tables for key in keys if (match := table.match(*key)) is not None]
+    return max(matches, key=lambda match: match.rank) if matches else None
+
+
+def _joined(parts: Sequence[Match | None]) -> Match | None:
+    """Return the match for a pair of codes, which is ordinary only if both are."""
+    labels = tuple(sorted({label for part in parts if part for label in part.labels} - {"N"}))
+    is_final = all(part and part.is_final for part in parts)
+    return Match(0, labels or ("N",), is_final) if labels or all(parts) else None
 
 
 def is_known(concept: Concept, tables: Sequence[CodeTable]) -> bool:
@@ -140,7 +189,8 @@ def tag_labels(tables: Sequence[CodeTable]) -> Callable[[str, str], Labels | Non
     return lambda system, code: look_up(TAG + (system or NO_SYSTEM), code, tables)
 
 
-def _term_indexes(tables: Sequence[CodeTable]) -> list[TermIndex]:
+def term_indexes(tables: Sequence[CodeTable]) -> list[TermIndex]:
+    """Return the terms of each table."""
     return [table.more[TEXT]().terms if TEXT in table.more else table.terms for table in tables]
 
 
@@ -149,16 +199,6 @@ def codings(value: Any) -> Iterator[tuple[str, str]]:
     for one, _ in objects_in(value):
         if "code" in one and isinstance(code := one["code"], str) and isinstance(system := one.get("system", ""), str):
             yield system, code
-
-
-@lru_cache(maxsize=256)
-def _system(name: str) -> str:
-    """Normalise the name of a code system. National editions of ICD-10 share its chapters, and so its name."""
-    name = name.strip().rstrip("/").replace("https://", "http://")
-    last = name.rsplit("/", 1)[-1].lower()
-    if last.startswith("icd-10") and "pcs" not in last and not name.startswith(TAG):
-        return ICD_10
-    return _ALIASES.get(name, name)
 
 
 def _spellings(system: str, code: str) -> tuple[str, ...]:
@@ -175,55 +215,6 @@ def _spellings(system: str, code: str) -> tuple[str, ...]:
     return (code, *padded)
 
 
-def is_clinical_system(system: str) -> bool:
-    """Return whether a code system needs classifying, unlike those for statuses, roles, units and languages."""
-    known = _system(system)
-    return known.startswith(_CLINICAL) or not known.startswith(_NOT_CLINICAL)
-
-
-# A custodian's own files
-
-
-def read_table(text: str, name: str) -> CodeTable:
-    """Parse a CSV table with the columns code system, code and label. Multiple labels are joined with `+`.
-
-    Raises InvalidInput, naming the line.
-    """
-    listed = read_rows(text, name, COLUMNS)
-    rows = [_row(cells, f"{name}, line {line}") for line, cells in listed if cells[2] != UNDECIDED]
-    # Undecided rows are added all the time. They change no label, so they must not change the table's name.
-    return CodeTable.of(_named(name, repr(rows) if name == UNCLASSIFIED else text), rows)
-
-
-def read_value_set(text: str, name: str, label: str) -> CodeTable:
-    """Build a table that gives one label to all codes of a FHIR ValueSet.
-
-    Raises InvalidInput, naming the element, if the value set can only be expanded by a terminology server.
-    """
-    document = read_json(text, f"a ValueSet in {name}")
-    if not isinstance(document, dict) or document.get("resourceType") != "ValueSet":
-        raise InvalidInput(f"{name} is not a FHIR ValueSet")
-    labels = labels_in(label, name)
-    found = list(_expanded(document.get("expansion"))) or list(_composed(document.get("compose"), name))
-    if not found:
-        raise InvalidInput(f"{name} lists no codes")
-    return CodeTable.of(_named(name, text), [(system, code, labels) for system, code in found])
-
-
-def _named(name: str, text: str) -> str:
-    return f"{name}@{hashlib.sha256(text.encode()).hexdigest()[:16]}"
-
-
-def _row(cells: Sequence[str], where: str) -> tuple[str, str, Labels]:
-    system, code, label = cells
-    if system == TEXT:
-        try:
-            Term.of(code, ())
-        except InvalidInput as error:
-            raise InvalidInput(f"{where}: {error}") from error
-    return system, code, labels_in(label, where)
-
-
 def labels_in(text: str, where: str) -> Labels:
     """Parse labels written like `PSY+R`. Raises InvalidInput for an unknown label."""
     names = text.upper().replace(" ", "").split("+")
@@ -233,20 +224,4 @@ def labels_in(text: str, where: str) -> Labels:
     return tuple(LABELS[name] for name in names)
 
 
-def _expanded(expansion: Any) -> Iterator[tuple[str, str]]:
-    if isinstance(expansion, dict):
-        yield from codings(expansion.get("contains"))
-
-
-def _composed(compose: Any, name: str) -> Iterator[tuple[str, str]]:
-    parts = compose if isinstance(compose, dict) else {}
-    if parts.get("exclude"):
-        raise InvalidInput(f"{name}: compose.exclude needs a terminology server; use an expanded value set")
-    included = parts.get("include")
-    for number, include in enumerate(included if isinstance(included, list) else ()):
-        concepts = include.get("concept") if isinstance(include, dict) else None
-        codes = [one.get("code") for one in concepts if isinstance(one, dict)] if isinstance(concepts, list) else []
-        if not codes or include.get("filter") or include.get("valueSet"):
-            where = f"{name}: compose.include[{number}]"
-            raise InvalidInput(f"{where} needs a terminology server; use an expanded value set")
-        yield from ((str(include.get("system")), str(code)) for code in codes)
+__getattr__ = names_of(__name__)

@@ -10,6 +10,7 @@ can say what its own marks mean (`Tags`), but not change the meaning of those th
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import Any, Literal, TypeAlias, get_args
 
+from p2pledger.fhir.code_systems import SNOMED, canonical, readings
 from p2pledger.fhir.resources import objects_in
 
 Label: TypeAlias = Literal[
@@ -120,16 +121,12 @@ _CONFIDENTIALITY = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
 _ACT_CODE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
 _OBSERVATION_VALUE = "http://terminology.hl7.org/CodeSystem/v3-ObservationValue"
-_SPELLINGS: Mapping[str, str] = {
-    "http://hl7.org/fhir/v3/Confidentiality": _CONFIDENTIALITY,
-    "urn:oid:2.16.840.1.113883.5.25": _CONFIDENTIALITY,
-    "http://hl7.org/fhir/v3/ActCode": _ACT_CODE,
-    "urn:oid:2.16.840.1.113883.5.4": _ACT_CODE,
-    "http://hl7.org/fhir/v3/ActReason": _ACT_REASON,
-    "http://hl7.org/fhir/v3/ObservationValue": _OBSERVATION_VALUE,
+_NORMAL = frozenset({"U", "L", "M", "N", "n", "normal", "Normal", "NORMAL"})
+_SWISS_LEVELS: Mapping[str, tuple[Label, ...]] = {
+    **dict.fromkeys(("17621005", "1051000195109"), ("N",)),
+    **dict.fromkeys(("263856008", "1131000195104", "1141000195107"), ("R",)),
 }
-"""The names that STU3 and CDA use for the same code systems."""
-_NORMAL = frozenset({"U", "L", "M", "N"})
+"""Normal, restricted and secret in the Swiss electronic patient record, which takes them from SNOMED CT."""
 _MARKED = frozenset({"security", "securityLabel"})
 _LAWS: Mapping[str, tuple[Label, ...]] = {
     "42CFRPart2": ("SUD",),
@@ -174,12 +171,8 @@ def explicit_marks(value: Any) -> dict[tuple[str, str], Mapping[str, Any]]:
 
     A sensitivity code counts in a tag or an extension. Anywhere else, it is the record's content.
     """
-    found = list[Any]()
+    found = [*_security_labels(value)]
     for one, element in objects_in(value):
-        found += _each(one.get("security") if element == "meta" else None)
-        found += _each(one.get("securityLabel"))
-        if "confidentiality" in one:
-            found.append({"system": _CONFIDENTIALITY, "code": one["confidentiality"]})
         if element in ("tag", "extension"):
             found += (inner for inner, _ in objects_in(one) if _is_coded(inner) and _coded(inner))
     codings = (one if _is_coded(one) else coding_of("R") for one in found if _mark(one, _no_tags))
@@ -188,22 +181,29 @@ def explicit_marks(value: Any) -> dict[tuple[str, str], Mapping[str, Any]]:
 
 def has_only_unknown_labels(resource: Mapping[str, Any], tags: Tags = _no_tags) -> bool:
     """Return whether a resource counts as restricted only because its security labels are not understood."""
-    meta = resource.get("meta")
-    codings = [one for one in _each(meta.get("security")) if _mark(one, tags)] if isinstance(meta, dict) else []
-    is_understood = any(
-        isinstance(one, dict) and (_system(one) in (_CONFIDENTIALITY, _ACT_CODE) or _tagged(one, tags))
-        for one in codings
-    )
-    return marks(resource, tags) == {"R"} and bool(codings) and not is_understood
+    restricting = [one for one in _security_labels(resource) if _mark(one, tags)]
+    is_any_understood = any(is_understood(one, tags) for one in restricting)
+    return bool(restricting) and not is_any_understood and marks(resource, tags) == {"R"}
 
 
 def unknown_marks(value: Any, tags: Tags) -> Iterator[tuple[str, str, str]]:
     """Yield the system, code and display name of each security label that neither we nor the hospital know."""
+    for coding in _security_labels(value):
+        if _is_coded(coding) and coding["code"].strip() and not is_understood(coding, tags):
+            yield str(coding.get("system") or ""), coding["code"], str(coding.get("display") or "")
+
+
+def is_understood(coding: Any, tags: Tags) -> bool:
+    """Return whether we or the hospital know what a security label means."""
+    return _is_coded(coding) and (_standard(coding) is not None or _tagged(coding, tags) is not None)
+
+
+def _security_labels(value: Any) -> Iterator[Any]:
     for one, element in objects_in(value):
-        stated = [one.get("security") if element == "meta" else None, one.get("securityLabel")]
-        for coding in (coding for found in stated if found for coding in _each(found)):
-            if _is_coded(coding) and _standard(coding) is None and _tagged(coding, tags) is None:
-                yield str(coding.get("system") or ""), coding["code"], str(coding.get("display") or "")
+        yield from _each(one.get("security") if element == "meta" else None)
+        yield from _each(one.get("securityLabel"))
+        if "confidentiality" in one:
+            yield {"system": _CONFIDENTIALITY, "code": one["confidentiality"]}
 
 
 def _marks(value: Any, tags: Tags, *, with_codes: bool) -> Iterator[tuple[Label, ...]]:
@@ -237,7 +237,8 @@ def _is_restricted(coding: Any) -> bool:
 
 
 def _system(coding: Mapping[str, Any]) -> Any:
-    return _SPELLINGS.get(str(coding.get("system")), coding.get("system"))
+    system = coding.get("system")
+    return canonical(system) if system and isinstance(system, str) else system
 
 
 def _each(value: Any) -> Iterator[Any]:
@@ -268,7 +269,9 @@ def _is_coded(coding: Any) -> bool:
 
 
 def _tagged(coding: Mapping[str, Any], tags: Tags) -> tuple[Label, ...] | None:
-    return tags(str(coding.get("system") or ""), str(coding.get("code")))
+    """Return what a mark that HL7 does not define means: to the hospital, or else in a national profile."""
+    system, code = str(coding.get("system") or ""), str(coding.get("code"))
+    return tags(system, code) or (_SWISS_LEVELS.get(code) if (SNOMED, code) in readings(system, code) else None)
 
 
 def _standard(coding: Mapping[str, Any]) -> tuple[Label, ...] | None:

@@ -1,13 +1,17 @@
-"""Sample an upstream server's records for `gateway check`, to find the codes and security labels that no table knows.
+"""Sample an upstream server's records for `gateway check` and `doctor`, to find what no table classifies.
 
 The sample is the first page of each type, both of the whole server and of the test patient. Many servers refuse a
 search without a patient. Nothing of a record is kept but its codes.
 """
 
 from contextlib import suppress
+from pathlib import Path
 
 import trio
+from cachetools import TTLCache
 
+from p2pledger.custodian.ingest.label_findings import label_findings, unclassified_findings
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.gateway.folder import LABELS
 from p2pledger.gateway.search.definitions import patient_filter
@@ -15,38 +19,67 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import StoreError, Unavailable
+from p2pledger.store.checks import StoreFinding
 
 _TYPES = (
     *("Condition", "MedicationRequest", "Observation", "Encounter", "ServiceRequest", "Procedure", "DiagnosticReport"),
     *("DocumentReference", "MedicationStatement", "MedicationDispense", "MedicationAdministration", "Medication"),
     *("AllergyIntolerance", "Immunization", "Appointment", "Specimen", "Patient"),
 )
-_SAMPLE_S = 60.0
+_SAMPLE_S, _SAMPLE_FOR_DOCTOR_S = 60.0, 10.0
+_KEPT_S = 3_600.0
+_NO_RECORDS = "the upstream server listed no records, so its codes and security labels were NOT checked"
+_TEST_PATIENT = "set overlay.test_patient to a patient with a long chart"
 
 
 async def code_report(setup: GatewaySetup) -> list[str]:
     """Return the lines that report on the upstream server's codes, and list the unknown ones in a file."""
     if setup.config.mode != "overlay" or setup.config.overlay is None:
         return []
-    survey, unread = CodeSurvey(setup.labelling_policy().tables), [*_TYPES]
+    policy = setup.labelling_policy()
     async with setup.http_client() as http, setup.upstream(http) as upstream:
         assert upstream is not None, "the settings name an upstream server"
-        with trio.move_on_after(_SAMPLE_S):
-            for kind in _TYPES:
-                if await _sample(upstream, kind, setup.config.overlay.test_patient, survey):
-                    unread.remove(kind)
+        survey, unread = await _survey(upstream, setup.config.overlay.test_patient, policy, _SAMPLE_S)
     if not survey.records:
-        return [
-            "warning: the upstream server listed no records, so its codes and security labels were NOT checked. Set "
-            "overlay.test_patient to a patient with a long chart."
-        ]
+        return [f"warning: {_NO_RECORDS}. To do: {_TEST_PATIENT}."]
     missing = [f"The sample lacks these types, which the server did not list: {', '.join(unread)}"] if unread else []
     try:
         labels = setup.label_tables(setup.open_store()).labels
         in_force = await trio.to_thread.run_sync(labels.unclassified) if setup.config.store.url else None
     except (StoreError, Unavailable) as error:  # Rows that are added to an outdated file would make it the newest.
         return [f"warning: the upstream server's unknown codes were NOT listed: {error}"]
-    return [*survey.report(setup.folder / LABELS, in_force), *missing]
+    findings = unclassified_findings(policy, survey, setup.folder / LABELS)
+    warnings = [f"warning: 'p2pledger doctor' fails, because {one.reason}. To do: {one.remedy}." for one in findings]
+    return [*survey.report(setup.folder / LABELS, in_force), *warnings, *missing]
+
+
+class LabelCheck:
+    """Checks a gateway's labels for `doctor`, which asks often. A sample is therefore kept for an hour."""
+
+    def __init__(self, upstream: Upstream, test_patient: str, folder: Path) -> None:
+        self._upstream, self._patient, self._folder = upstream, test_patient, folder
+        self._surveys: TTLCache[tuple[str, ...], CodeSurvey] = TTLCache(1, _KEPT_S)
+
+    async def findings(self, policy: LabellingPolicy) -> list[StoreFinding]:
+        """Return what is wrong with the policy in force. Raises InvalidInput if its program fails."""
+        if (survey := self._surveys.get(policy.names)) is None:
+            survey, _ = await _survey(self._upstream, self._patient, policy, _SAMPLE_FOR_DOCTOR_S)
+            if survey.clinical:
+                self._surveys[policy.names] = survey
+        unchecked = [] if survey.records else [StoreFinding(_NO_RECORDS, _TEST_PATIENT, is_fault=False)]
+        return [*label_findings(policy, survey, self._folder), *unchecked]
+
+
+async def _survey(
+    upstream: Upstream, patient: str, policy: LabellingPolicy, limit_s: float
+) -> tuple[CodeSurvey, list[str]]:
+    """Return the survey of a sample, and the types that the server did not list in time."""
+    survey, unread = CodeSurvey(policy.tables, policy.ask), [*_TYPES]
+    with trio.move_on_after(limit_s):
+        for kind in _TYPES:
+            if await _sample(upstream, kind, patient, survey):
+                unread.remove(kind)
+    return survey, unread
 
 
 async def _sample(upstream: Upstream, kind: str, patient: str, survey: CodeSurvey) -> bool:
@@ -55,5 +88,6 @@ async def _sample(upstream: Upstream, kind: str, patient: str, survey: CodeSurve
     for parameters in ([], *([[patient_filter(kind, patient)]] if patient and kind != "Medication" else [])):
         with suppress(RequestError):
             pages.append(await upstream.first_page([kind], parameters))
-    survey.add({(one.resource_type, str(one.resource.get("id"))): one for page in pages for one in page.items}.values())
+    found = {(one.resource_type, str(one.resource.get("id"))): one for page in pages for one in page.items}
+    await trio.to_thread.run_sync(survey.add, [*found.values()])
     return bool(pages)

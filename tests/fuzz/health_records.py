@@ -12,8 +12,8 @@ from nacl.secret import SecretBox
 
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.ingest.split_by_patient import Charts
-from p2pledger.fhir.code_tables import read_table, read_value_set
 from p2pledger.fhir.meta import with_meta
+from p2pledger.fhir.own_tables import read_table, read_value_set
 from p2pledger.fhir.pcf import read_consent, read_ended
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
 from p2pledger.gateway.config import GatewayConfig, validate_config

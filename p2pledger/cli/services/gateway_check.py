@@ -12,8 +12,10 @@ from msgspec.structs import asdict
 
 from p2pledger.cli.common.output import CommandContext, say
 from p2pledger.cli.services.gateway_probe import probe_and_show
+from p2pledger.custodian.ingest.label_findings import damaged_tables
 from p2pledger.custodian.service.staff_file import StaffFiles
 from p2pledger.custodian.service.staff_report import report_on
+from p2pledger.custodian.service.staff_scim import SEVERAL_ROLES
 from p2pledger.gateway.code_sample import code_report
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
 from p2pledger.gateway.store import gateway_stores
@@ -28,7 +30,7 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
     """Check a gateway, a staff list, or both. Return whether all is well."""
     results, report = dict[str, str](), None
     if setup is not None:
-        results = trio.run(check_gateway, setup) | _check_store(setup)
+        results = trio.run(check_gateway, setup) | _check_store(setup) | _check_tables(setup)
         if staff is None and (report := trio.run(staff_report, setup)) is None:
             staff = _list_in_home(session, setup)
     name = STAFF_CHECK if staff is None else f"staff list ({staff})"
@@ -60,6 +62,12 @@ def _check_store(setup: GatewaySetup) -> dict[str, str]:
         say("warning: bulk exports are refused, because with store.url they need exports.store.")
     faults = [f"{one.reason}. To do: {one.remedy}." for one in findings if one.is_fault]
     return {"database setup (store.url)": " ".join(faults) or "ok"} if setup.config.store.url or faults else {}
+
+
+def _check_tables(setup: GatewaySetup) -> dict[str, str]:
+    """Return a failed check if a label table is damaged or incomplete."""
+    faults = [f"{one.reason}. To do: {one.remedy}." for one in damaged_tables(setup.labelling_policy())]
+    return {"label tables (labels/)": " ".join(faults)} if faults else {}
 
 
 def _show_routes(setup: GatewaySetup) -> None:
@@ -103,6 +111,11 @@ def _show(session: CommandContext, results: Mapping[str, str], staff_check: str,
     elif report.values and session.form == "table":
         click.echo()
         session.show_all([*map(_cells, report.values)], ["column", "value", "people", "allowed", "meaning"])
+    if report is not None and any(one.column == SEVERAL_ROLES for one in report.values):
+        say(
+            f"warning: the people under {SEVERAL_ROLES} may have kept a role that was taken away. In Entra ID, use "
+            "groups or the mapping AssertiveAppRoleAssignmentsComplex, and provision these people again."
+        )
 
 
 def _cells(found: StaffValue) -> dict[str, Any]:

@@ -131,7 +131,9 @@ class ChartLabeller:
 
         def item(index: int) -> ExtractedResource:
             manifest, entry = one = stored[missing[index]]
-            return replace(self._item(index, one, unreadable), source=sources[manifest.batch_id].get(entry.index, ""))
+            return replace(
+                self.stored_item(index, one, unreadable), source=sources[manifest.batch_id].get(entry.index, "")
+            )
 
         items = LazySequence(item, len(missing))
         for place, facts in zip(missing, self.judges.facts(items) if missing else (), strict=True):
@@ -140,7 +142,7 @@ class ChartLabeller:
                 self.cache.put(policy, entry, facts)
         return [found[place] for place in range(len(stored))]
 
-    def _item(self, index: int, stored: Stored, unreadable: set[RecordRef] | None) -> ExtractedResource:
+    def stored_item(self, index: int, stored: Stored, unreadable: set[RecordRef] | None) -> ExtractedResource:
         """Rebuild the item that was ingested: the resource, or else what the manifest says about the record."""
         manifest, entry = stored
         resource: dict[str, Any] = {"resourceType": entry.resource_type, "id": entry.resource_id}

@@ -1,13 +1,15 @@
 """Read the settings in a `labels` folder, which a gateway and a vault's custodian interpret alike."""
 
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.text import text_of
 
 SETTINGS = "settings.toml"
+_BYTES_MAX = 1024 * 1024
 
 
 class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -17,12 +19,15 @@ class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """With `wide`, the diagnoses of a visit also label its medicines, its reports and their results."""
     unexamined_files: Literal["normal", "restricted"] = "normal"
     """How a file counts if its content cannot be examined, as that of a scan cannot. It has its records' labels too."""
+    unclassified_percent_max: Annotated[float, msgspec.Meta(ge=0, le=100)] = 10
+    """The share of records without a classified code that the hospital accepts. Above it, `doctor` fails."""
 
     @staticmethod
     def parse(data: bytes, path: Path) -> "LabelSettings":
         """Return the settings in the content of the file at `path`. Raise InvalidInput if it is malformed."""
         try:
-            return msgspec.toml.decode(data, type=LabelSettings)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            known = 'inheritance = "standard" or "wide", and unexamined_files = "normal" or "restricted"'
+            return msgspec.toml.decode(text_of(data, str(path), _BYTES_MAX), type=LabelSettings)
+        except msgspec.DecodeError as error:
+            known = 'inheritance = "standard" or "wide", unexamined_files = "normal" or "restricted", '
+            known += "and unclassified_percent_max = 0 to 100"
             raise InvalidInput(f"{path}: {error}; the settings are {known}") from error

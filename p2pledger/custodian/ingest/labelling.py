@@ -4,12 +4,13 @@ The organisation's files are in the folder `labels` of its home:
 
     *.csv          rows of code system, code or code prefix (F1*), and label
     HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
+    *.toml         a table that `labels build` has derived from a release
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
     settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too;
                    unexamined_files = "restricted" restricts scans and other files that have no codes
 
-One more table, `unclassified.csv`, lies beside that folder (`unclassified`).
+One more table, `unclassified.csv`, lies beside that folder (`unclassified_file`).
 
 The organisation's tables override the built-in one. The program can only add labels. A record that its source marked as
 sensitive always stays restricted.
@@ -22,6 +23,7 @@ import subprocess
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
@@ -33,16 +35,16 @@ from p2pledger.fhir.code_tables import (
     Labels,
     judge,
     labels_in,
-    read_table,
-    read_value_set,
     tag_labels,
 )
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.file_contents import findings_in
 from p2pledger.fhir.identity import source_of
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
+from p2pledger.fhir.own_tables import read_table, read_value_set, table_name
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.table_files import TableFile
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
@@ -51,6 +53,7 @@ from p2pledger.primitives.text import text_of
 _PROGRAM, _INSIDE = "ask", "labels/"
 PROGRAM_FILE, _SETTINGS_FILE = _INSIDE + _PROGRAM, _INSIDE + SETTINGS
 _BYTES_MAX = 64 * 1024 * 1024
+_LARGE_BYTES, _DERIVED_KEPT = 1024 * 1024, 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +130,9 @@ class LabellingPolicy:
     """Whether the wide rule of inheritance applies (`fhir.inheritance`)."""
     restricts_unexamined: bool = False
     """Whether a record is restricted if it has a file that cannot be examined (`fhir.file_contents`)."""
+    unclassified_percent_max: float = LabelSettings().unclassified_percent_max
+    waiting_tags: tuple[tuple[str, str], ...] = ()
+    """The security labels that have been listed with a `?`."""
 
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
@@ -134,23 +140,24 @@ class LabellingPolicy:
         paths = {name: label_path(folder, name) for name in label_names(folder)}
         for path in (one for one in paths.values() if not one.is_file()):
             raise _not_a_table(path)
-        return LabellingPolicy.of_files({name: path.read_bytes() for name, path in paths.items()}, folder)
+        return LabellingPolicy.of_files({name: _content(path) for name, path in paths.items()}, folder)
 
     @staticmethod
     def of_files(contents: Mapping[str, bytes], folder: Path) -> "LabellingPolicy":
         """Like `of_folder`, for the content of its files by their `label_names`."""
-        names = sorted(contents.keys() - {PROGRAM_FILE, _SETTINGS_FILE}, key=lambda name: (name == UNCLASSIFIED, name))
+        names = sorted(contents.keys() - {PROGRAM_FILE, _SETTINGS_FILE}, key=_precedence)
         tables = [_table(label_path(folder, name), contents[name]) for name in names]
-        tables = [table for table in tables if table.codes or table.beginnings or table.terms]  # Not only `?` rows.
         program = folder / _PROGRAM if PROGRAM_FILE in contents else None
         if program is not None and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
         settings = LabelSettings.parse(contents.get(_SETTINGS_FILE, b""), folder / SETTINGS)
         return LabellingPolicy(
-            (*tables, DEFAULT_CODES),
+            (*(table for table in tables if not table.is_empty), DEFAULT_CODES),  # Not those with only `?` rows.
             program,
             is_wide=settings.inheritance == "wide",
             restricts_unexamined=settings.unexamined_files == "restricted",
+            unclassified_percent_max=settings.unclassified_percent_max,
+            waiting_tags=tuple(tag for table in tables for tag in table.waiting_tags),
         )
 
     @property
@@ -268,7 +275,33 @@ def _not_a_table(path: Path) -> InvalidInput:
     return InvalidInput(f"{path} is not a code table: it must be a .csv file or a ValueSet like HIV.hospital.json")
 
 
+def _precedence(name: str) -> tuple[bool, bool, str]:
+    """Order the tables so that what people wrote comes before what was derived."""
+    return name.lower().endswith(".toml"), name == UNCLASSIFIED, name
+
+
+def _content(path: Path) -> bytes:
+    """Read a file. The custodian loads its policy for every write, so a large derived table is read only once."""
+    status = path.stat()
+    if path.suffix != ".toml" or status.st_size < _LARGE_BYTES:
+        return path.read_bytes()
+    return _unchanged_content(path, (status.st_ino, status.st_size, status.st_ctime_ns))
+
+
+@lru_cache(maxsize=_DERIVED_KEPT)
+def _unchanged_content(path: Path, _stamp: tuple[int, ...]) -> bytes:
+    return path.read_bytes()
+
+
+@lru_cache(maxsize=_DERIVED_KEPT)
+def _derived_table(name: str, data: bytes) -> CodeTable:
+    text = text_of(data, name, _BYTES_MAX)
+    return TableFile.parse(text, name).table(table_name(name, text))
+
+
 def _table(path: Path, data: bytes) -> CodeTable:
+    if path.suffix.lower() == ".toml":
+        return _derived_table(path.name, data)
     if path.suffix.lower() not in (".csv", ".json"):
         raise _not_a_table(path)
     text = text_of(data, str(path), _BYTES_MAX)

@@ -41,6 +41,7 @@ from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.requests import require, valid_id
 from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
@@ -74,6 +75,7 @@ class FhirApi:
     """The queue for access details. None in a patient's own gateway, which records none."""
     file_space: FileSpace = field(default_factory=FileSpace)
     has_versioned_locations: bool = False
+    label_warnings: LabelWarnings = field(default_factory=LabelWarnings)
 
     def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
@@ -118,6 +120,7 @@ class FhirApi:
                 batches,
                 self.file_space,
                 self.has_versioned_locations,
+                self.label_warnings,
             )
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [

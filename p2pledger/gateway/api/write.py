@@ -29,6 +29,7 @@ from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import unsupported, valid_id
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, received_file, submission
+from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction, with_temporary_ids
 from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
 from p2pledger.gateway.writes.transaction_entries import PERMISSIONS, require_write
@@ -49,6 +50,7 @@ class WriteRoutes:
     batches: BatchDispatcher
     file_space: FileSpace
     has_versioned_locations: bool
+    warnings: LabelWarnings
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
@@ -97,7 +99,8 @@ class WriteRoutes:
         stored = await self.records.write(query, WriteRequest(method, kind, identifier, data, match, condition))
         if method == "DELETE":
             return deleted_reply()
-        reply = WriteReply(self.reads.urls, kind, stored, method == "POST", self.has_versioned_locations)
+        is_hidden = stored.is_new and bool(await self.warnings.hidden_among([data]))
+        reply = WriteReply(self.reads.urls, kind, stored, method == "POST", self.has_versioned_locations, is_hidden)
         return await self._preferred_reply(request, query, data, reply)
 
     async def create_binary(self, request: Request) -> HttpReply:
@@ -112,7 +115,8 @@ class WriteRoutes:
         token, file = await received_file(binary, upload.long_files, upload.scratch)
         sent = WriteRequest("POST", "Binary", data=json.dumps(binary).encode())
         stored = await self.records.write(query, sent, {token: file})
-        reply = WriteReply(self.reads.urls, "Binary", stored, True, self.has_versioned_locations)
+        is_hidden = bool(await self.warnings.hidden_among([sent.data], {token: file}))
+        reply = WriteReply(self.reads.urls, "Binary", stored, True, self.has_versioned_locations, is_hidden)
         return stored_file_reply(reply, binary, file, preference(request, "return"))
 
     async def _require_writer(self, query: RecordQuery) -> None:
@@ -158,7 +162,10 @@ class WriteRoutes:
         # Writes cannot be undone, so after them a read that fails does so in its own entry.
         if writes is None and (failed := [one for one in read if one.status_code >= 400]):
             return failed_read_reply(failed[0])
-        return transaction_reply(_in_order(entries, stored, read)[: len(entries) - sent.added], outcomes_of(sent))
+        outcomes = outcomes_of(
+            sent, await self.warnings.hidden_among([bytes(one.resource) for one in entries], sent.files)
+        )
+        return transaction_reply(_in_order(entries, stored, read)[: len(entries) - sent.added], outcomes)
 
     async def _write_consent(self, method: Method, request: Request, identifier: str | None) -> HttpReply:
         _refuse_headers(request, "If-None-Exist")

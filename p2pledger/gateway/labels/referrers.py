@@ -9,8 +9,9 @@ from datetime import date, timedelta
 from functools import cache
 from itertools import pairwise
 
+from p2pledger.fhir.code_systems import LOINC
 from p2pledger.fhir.code_tables import codings
-from p2pledger.fhir.default_codes import LOINC, sensitive_loinc_codes
+from p2pledger.fhir.default_codes import sensitive_loinc_codes
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.references import any_of

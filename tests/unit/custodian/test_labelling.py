@@ -42,7 +42,7 @@ def program(folder: Path, text: str) -> None:
 def test_without_a_folder_our_table_judges_alone(tmp_path: Path) -> None:
     made = taken_in(tmp_path / "labels")
     assert (labels(made), made.unjudged) == ([("N",)] * 3, 2)
-    assert made.manifest.judges == ("p2pledger-3",)
+    assert made.manifest.judges == ("p2pledger-4",)
 
 
 def test_tables_and_value_sets_are_read_and_named(tmp_path: Path) -> None:
@@ -52,7 +52,7 @@ def test_tables_and_value_sets_are_read_and_named(tmp_path: Path) -> None:
     (tmp_path / "HIV.hospital.json").write_text(json.dumps(value_set))
     made = taken_in(tmp_path)
     assert (labels(made), made.unjudged) == ([("N",), ("PSY", "R"), ("HIV", "R")], 0)
-    assert [name.split("@")[0] for name in made.manifest.judges] == ["HIV.hospital.json", "own.csv", "p2pledger-3"]
+    assert [name.split("@")[0] for name in made.manifest.judges] == ["HIV.hospital.json", "own.csv", "p2pledger-4"]
     assert made.manifest.without([1]).judges == made.manifest.judges
 
 

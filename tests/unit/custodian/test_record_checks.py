@@ -9,6 +9,7 @@ import trio
 from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
 from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.label_checks import check_labels
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.node.home.home import Home
 from p2pledger.storage.home_lock import exclusive_lock
@@ -59,3 +60,14 @@ async def test_a_frozen_vault_service_is_a_failure(home, monkeypatch):
     with frozen.socket, exclusive_lock(home.layout.vault_lock):
         health = await check_records(home, None, 0)
     assert reasons(health.findings) == ["its vault service runs but does not answer"]
+
+
+async def test_unclassified_records_and_damaged_label_tables_are_failures(home):
+    (finding,) = (await check_labels(home, None, 0)).findings
+    assert finding.reason.startswith("no table classifies")
+    home.layout.labels.mkdir()
+    (home.layout.labels / "settings.toml").write_text("unclassified_percent_max = 100")
+    assert not (await check_labels(home, None, 0)).findings
+    (home.layout.labels / "own.csv").write_text("http://loinc.org,Jul-21,HIV")
+    (finding,) = (await check_labels(home, None, 0)).findings
+    assert "own.csv, line 1: 'Jul-21'" in finding.reason

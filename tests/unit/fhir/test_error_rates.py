@@ -1,15 +1,11 @@
-"""The manual reports the error rates that the labelled charts give today."""
-
-from pathlib import Path
+"""A change to the tables or to inheritance does not change the errors in the labelled charts unnoticed."""
 
 import pytest
 
-from tests.labelled.errors import PARTS, errors_in
+from tests.labelled.errors import errors_in
 
 
-@pytest.mark.parametrize("part", PARTS)
-def test_the_manual_has_both_error_rates(part):
+@pytest.mark.parametrize(("part", "shown", "hidden"), [("tuning", 12, 6), ("held_out", 5, 3)])
+def test_the_labelled_charts_have_their_known_numbers_of_errors(part, shown, hidden):
     errors = errors_in(part)
-    rates = ((len(errors.shown), errors.sensitive), (len(errors.hidden), errors.ordinary))
-    cells = " | ".join(f"{wrong} of {total} ({100 * wrong / total:.1f} %)" for wrong, total in rates)
-    assert cells in (Path(__file__).parents[3] / "docs" / "records.md").read_text("utf-8"), errors
+    assert (len(errors.shown), len(errors.hidden)) == (shown, hidden), errors

@@ -6,11 +6,13 @@ from zipfile import ZipFile
 
 import pytest
 
-from p2pledger.fhir.code_tables import NDC, judge, read_table, tag_labels
+from p2pledger.fhir.code_systems import NDC
+from p2pledger.fhir.code_tables import judge, tag_labels
 from p2pledger.fhir.default_codes import DEFAULT_CODES
+from p2pledger.fhir.own_tables import read_table
 from p2pledger.fhir.sensitivity import has_only_unknown_labels, has_security_label, marks
 from p2pledger.primitives.errors import InvalidInput
-from packages.code_tables import code_labels, product_labels, products_in, rxnorm_names
+from packages.code_tables import code_labels, product_labels, products_in
 
 RXNORM, LOINC = "http://www.nlm.nih.gov/research/umls/rxnorm", "http://loinc.org"
 LOCAL, HL7 = "https://hospital.example/codes", "http://terminology.hl7.org/CodeSystem/"
@@ -136,7 +138,7 @@ def test_a_hospital_classifies_its_own_security_labels_but_not_those_of_hl7():
 
 @pytest.mark.slow
 def test_the_large_tables_are_not_loaded_before_a_record_needs_them():
-    script = "import sys, p2pledger.fhir.default_codes; sys.exit(any('built_tables' in one for one in sys.modules))"
+    script = "import p2pledger.fhir.default_codes as tables; assert tables._table.cache_info().currsize == 1"
     subprocess.run([sys.executable, "-c", script], check=True)
 
 
@@ -146,7 +148,6 @@ def test_the_builder_labels_codes_by_their_official_names(tmp_path):
     rows = ["0001-0002 A RITONAVIR NDA", "00003-004 B WARFARIN NDA", "0005-0006 C LITHIUM HOMEOPATHIC"]
     with ZipFile(tmp_path / "source.zip", "w") as archive:
         archive.writestr("product.txt", "\n".join([columns, *(row + " x" * 7 for row in rows)]).replace(" ", "\t"))
-        archive.writestr("rrf/RXNCONSO.RRF", "1|ENG||||||2||||RXNORM|SCD|1|clozapine 25 MG||N||\n")
     with ZipFile(tmp_path / "source.zip") as archive:
         assert product_labels(products_in(archive)) == {"00001-0002": "HIV", "00003-0004": "N"}
-        assert code_labels(rxnorm_names(archive), {}) == {"RXNORM": {"1": "PSY"}}
+    assert code_labels([(RXNORM, "1", "clozapine 25 MG")], {}) == {RXNORM: {"1": "PSY"}}

@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.code_tables import CodeTable, judge, read_table, read_value_set
+from p2pledger.fhir.code_tables import CodeTable, judge
 from p2pledger.fhir.default_codes import DEFAULT_CODES
+from p2pledger.fhir.own_tables import read_table, read_value_set
 from p2pledger.fhir.sensitivity import CODES, LABELS, excluded, restricted, within
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.primitives.codec import decode, encode

@@ -9,7 +9,15 @@ from starlette.responses import Response
 
 from p2pledger.client.times import instant
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.reply import NOTICE_HEADER, SENSITIVE_NOTICE, HttpReply, headers_of, tags_of
+from p2pledger.gateway.api.responses.reply import (
+    NOTICE_HEADER,
+    SENSITIVE_NOTICE,
+    UNKNOWN_LABEL_WARNING,
+    HttpReply,
+    headers_of,
+    tags_of,
+    with_unknown_label,
+)
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.search import ReleasedPage
@@ -138,5 +146,7 @@ def _batch_entry(answer: Response) -> bytes:
     if NOTICE_HEADER in headers:  # An entry has no headers.
         issue = {"severity": "information", "code": "informational", "details": {"coding": [SENSITIVE_NOTICE]}}
         fields["outcome"] = {"resourceType": "OperationOutcome", "issue": [issue]}
+    if headers.get("warning") == UNKNOWN_LABEL_WARNING:
+        fields["outcome"] = with_unknown_label()
     response = b'"response":' + json.dumps(fields).encode()
     return b"{" + (b'"resource":' + body + b"," if body else b"") + response + b"}"

@@ -2,13 +2,14 @@
 
 import json
 import re
+from collections.abc import Iterable
 from dataclasses import replace
 
 from starlette.requests import Request
 
 from p2pledger.fhir.file_contents import without_content
 from p2pledger.fhir.spans import Resource
-from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.reply import HttpReply, with_unknown_label
 from p2pledger.gateway.api.responses.resources import conditional_reply
 from p2pledger.gateway.api.responses.writes import WriteReply
 from p2pledger.gateway.api.streaming import TOO_LARGE_TO_EMBED
@@ -103,16 +104,17 @@ def stored_file_reply(reply: WriteReply, sent: Resource, file: BinaryFile, prefe
     if preferred == "minimal":
         answer = reply.minimal()
     elif preferred == "operationoutcome":
-        answer = reply.outcome()
-        answer = answer if file.findings.is_examined else replace(answer, body=json.dumps(NOT_EXAMINED).encode())
+        answer = reply.outcome(None if file.findings.is_examined else NOT_EXAMINED)
     else:
         answer = reply.echo(json.dumps(without_content(sent)).encode())
     return replace(answer, headers={**answer.headers, **_examined(file)})
 
 
-def outcomes_of(sent: Submission) -> dict[int, Resource]:
+def outcomes_of(sent: Submission, with_unknown_labels: Iterable[int]) -> dict[int, Resource]:
     """Return what the sender of a transaction should know about its entries, by their positions."""
-    return {**dict.fromkeys(sent.unexamined, NOT_EXAMINED), **dict.fromkeys(sent.unlinked, _UNLINKED)}
+    found: dict[int, Resource] = dict.fromkeys(sent.unexamined, NOT_EXAMINED)
+    found |= dict.fromkeys(sent.unlinked, _UNLINKED)
+    return found | {place: with_unknown_label(found.get(place)) for place in with_unknown_labels}
 
 
 def _examined(file: BinaryFile) -> dict[str, str]:

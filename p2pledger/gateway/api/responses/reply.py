@@ -2,11 +2,18 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Any
 
 from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.operation_outcomes import issues_of
 from p2pledger.http.errors import FHIR_JSON, Fault
 
 _LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
+UNKNOWN_LABEL = (
+    "The record is stored, but the gateway does not understand its security label. Until the hospital has classified "
+    "that label, the record counts as restricted, and readers with a permission for normal records do not see it."
+)
+UNKNOWN_LABEL_WARNING = f'199 - "{UNKNOWN_LABEL}"'
 NOTICE_HEADER = "Sensitive-Records"
 SENSITIVE_NOTICE = {
     "system": "urn:p2pledger:gateway",
@@ -36,6 +43,12 @@ def empty(status: int, headers: Mapping[str, str] | None = None) -> HttpReply:
 def refusal_reply(fault: Fault) -> HttpReply:
     """Return an error as an OperationOutcome."""
     return HttpReply(fault.body, fault.headers, status=fault.status)
+
+
+def with_unknown_label(outcome: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """Return the OperationOutcome of a write, with the warning that its security label is not understood."""
+    issues = [*issues_of([UNKNOWN_LABEL], "code-invalid"), *(outcome["issue"] if outcome else ())]
+    return {"resourceType": "OperationOutcome", "issue": issues}
 
 
 def headers_of(released: Released) -> dict[str, str]:

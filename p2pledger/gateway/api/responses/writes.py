@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.reply import UNKNOWN_LABEL_WARNING, HttpReply, with_unknown_label
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ETAG, Stored
@@ -28,14 +28,17 @@ class WriteReply:
     stored: Stored
     is_create: bool
     has_versioned_location: bool = False
+    has_unknown_label: bool = False
+    """Whether the record is hidden only by a security label that is not understood."""
 
     def minimal(self) -> HttpReply:
         """Return the response without a body."""
         return self._with(b"")
 
-    def outcome(self) -> HttpReply:
+    def outcome(self, said: Mapping[str, object] | None = None) -> HttpReply:
         """Return the response with an OperationOutcome as its body."""
-        return self._with(_information(_STORED))
+        said = with_unknown_label(said) if self.has_unknown_label else said
+        return self._with(_information(_STORED) if said is None else json.dumps(said).encode())
 
     def echo(self, sent: bytes) -> HttpReply:
         """Return the response with the resource that the client sent as its body."""
@@ -48,6 +51,8 @@ class WriteReply:
     def _with(self, body: bytes) -> HttpReply:
         stored, has_location = self.stored, self.is_create or self.stored.is_created_by_put
         headers = {} if stored.tag is None else {"ETag": stored.tag}
+        if self.has_unknown_label:
+            headers["Warning"] = UNKNOWN_LABEL_WARNING
         if has_location and stored.identifier is not None:
             headers["Location"] = self.urls.url((self.resource_type, stored.identifier))
         if stored.identifier is not None and (version := ETAG.fullmatch(stored.tag or "")):

@@ -13,6 +13,7 @@ import ca.uhn.fhir.jpa.config.util.HapiEntityManagerFactoryUtil;
 import ca.uhn.fhir.jpa.model.config.PartitionSettings;
 import ca.uhn.fhir.jpa.model.config.SubscriptionSettings;
 import ca.uhn.fhir.jpa.provider.JpaCapabilityStatementProvider;
+import ca.uhn.fhir.jpa.provider.ValueSetOperationProvider;
 import ca.uhn.fhir.jpa.search.DatabaseBackedPagingProvider;
 import ca.uhn.fhir.jpa.subscription.channel.config.SubscriptionChannelConfig;
 import ca.uhn.fhir.rest.api.EncodingEnum;
@@ -44,9 +45,18 @@ import org.springframework.transaction.annotation.EnableTransactionManagement;
 @Import({JpaR4Config.class, HapiJpaConfig.class, JpaBatch2Config.class, Batch2JobsConfig.class,
         SubscriptionChannelConfig.class, ThreadPoolFactoryConfig.class})
 public class JpaServer {
+    /** With -Dterminology=true it has $expand, and the full-text index that filters need. */
+    private static final boolean TERMINOLOGY = Boolean.getBoolean("terminology");
+
     @Bean
     JpaStorageSettings storageSettings() {
-        return new JpaStorageSettings();
+        var settings = new JpaStorageSettings();
+        if (TERMINOLOGY) {
+            settings.setDeferIndexingForCodesystemsOfSize(100_000);
+            settings.setMaximumExpansionSize(3_000);
+            settings.setPreExpandValueSetsMaxCount(3_000);
+        }
+        return settings;
     }
 
     @Bean
@@ -75,7 +85,11 @@ public class JpaServer {
         factory.setJpaPropertyMap(Map.of(
                 "hibernate.dialect", "ca.uhn.fhir.jpa.model.dialect.HapiFhirH2Dialect",
                 "hibernate.hbm2ddl.auto", "update",
-                "hibernate.search.enabled", "false"));
+                "hibernate.search.backend.type", "lucene",
+                "hibernate.search.backend.directory.type", "local-heap",
+                "hibernate.search.backend.analysis.configurer",
+                "ca.uhn.fhir.jpa.search.HapiHSearchAnalysisConfigurers$HapiLuceneAnalysisConfigurer",
+                "hibernate.search.enabled", String.valueOf(TERMINOLOGY)));
         return factory;
     }
 
@@ -90,6 +104,9 @@ public class JpaServer {
         var fhir = new RestfulServer(beans.getBean(FhirContext.class));
         fhir.registerProviders(beans.getBean("myResourceProvidersR4", ResourceProviderFactory.class).createProviders());
         fhir.registerProvider(beans.getBean("mySystemProviderR4"));
+        if (TERMINOLOGY) {
+            fhir.registerProvider(beans.getBean(ValueSetOperationProvider.class));
+        }
         fhir.setServerConformanceProvider(new JpaCapabilityStatementProvider(fhir,
                 beans.getBean("mySystemDaoR4", IFhirSystemDao.class), beans.getBean(JpaStorageSettings.class),
                 beans.getBean(ISearchParamRegistry.class), beans.getBean(IValidationSupport.class)));
