@@ -10,6 +10,7 @@ import signal
 import sys
 import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -25,8 +26,9 @@ from bench.remote.hosts import load_hosts
 from bench.remote.kubernetes import Deployment
 from bench.remote.running import Consortium, single_load
 from bench.report import write_report
-from bench.run import ENVIRONMENT, SCENARIO, Results, load_results, start
+from bench.run import ENVIRONMENT, SCENARIO, Results, in_event_loop, load_results, start
 from bench.scenario import SCENARIOS, Scenario, load, overridden, scaled
+from bench.side_by_side import Checkout, run_side_by_side
 from bench.simulation.calibration import calibration_scenario, costs_from
 from bench.simulation.costs import SIMULATED
 from bench.simulation.runner import simulate_scenario
@@ -58,10 +60,21 @@ def run(arguments: argparse.Namespace) -> int:
         print(tables.plain(table(results.points)))
     if (side_by_side := tables.side_by_side(results.points))[1]:
         print(tables.plain(side_by_side))
+        print(tables.plain(tables.ratios(results.points)))
     measured = [verdict for verdict in judge_all(results.points) if verdict.value is not None]
     if measured:
         print(tables.plain(tables.goals(measured)))
     return _conclude(results, report)
+
+
+def compare_checkouts(arguments: argparse.Namespace) -> int:
+    """Run a scenario on one chain whose validators come from two checkouts, and print what it cost each."""
+    scenario, checkouts = _scenario(arguments), [Checkout.at(arguments.before), Checkout.at(arguments.after)]
+    out = _new_folder(arguments.out, scenario.name)
+    _stop_on_signals()
+    table, failed = in_event_loop(partial(run_side_by_side, scenario, checkouts, out, ProgressDisplay()))
+    print(tables.plain(table), *(f"failed: {text}" for text in failed), out / "side-by-side.md", sep="\n")
+    return 1 if failed else 0
 
 
 def load_consortium(arguments: argparse.Namespace) -> int:
@@ -220,8 +233,13 @@ def list_scenarios(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _add_scenario_options(command: argparse.ArgumentParser, out: str = _OUT) -> None:
-    command.add_argument("scenario", help="a built-in name, a TOML file, or the scenario.json of a run to repeat")
+def _add_scenario_options(command: argparse.ArgumentParser, out: str = _OUT, default: str | None = None) -> None:
+    command.add_argument(
+        "scenario",
+        nargs="?" if default else None,
+        default=default,
+        help="a built-in name, a TOML file, or the scenario.json of a run to repeat",
+    )
     command.add_argument("--out", help=out)
     command.add_argument("--seed", type=int, help="override the scenario's random seed")
     command.add_argument("--rounds", type=int, help="override the number of rounds")
@@ -255,7 +273,8 @@ def _add_load_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--rate", type=float, help="transactions per second; default: as many as possible")
     command.add_argument("--seconds", type=float, help="the length of the measurement; default 10")
     command.add_argument(
-        "--workload", help="minimal (the default), consents, health, or your own as FILE.py:NAME or MODULE:NAME"
+        "--workload",
+        help="minimal (the default), consents, health, regional, or your own as FILE.py:NAME or MODULE:NAME",
     )
     command.add_argument("--rounds", type=int, help="override the number of rounds")
     command.add_argument("--out", help=_OUT)
@@ -292,6 +311,13 @@ def main() -> int:
     )
     command.add_argument("--hosts", metavar="FILE", help="run on the SSH hosts in this file instead of this machine")
     command.set_defaults(do=run)
+    command = commands.add_parser("side-by-side", help="compare the CPU time and memory of two checkouts on one chain")
+    _add_scenario_options(command, default="side-by-side")
+    command.add_argument("--before", type=Path, required=True, metavar="DIR", help="the unchanged checkout")
+    command.add_argument(
+        "--after", type=Path, default=Path(__file__).parents[1], metavar="DIR", help="default: this one"
+    )
+    command.set_defaults(do=compare_checkouts)
     _add_load_options(commands.add_parser("load", help="send load to a consortium that already runs"))
     _add_kubernetes_options(commands.add_parser("kubernetes", help="write a run as Kubernetes manifests"))
     command = commands.add_parser("simulate", help="run a scenario in virtual time, with measured CPU costs")

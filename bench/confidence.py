@@ -41,6 +41,23 @@ def estimate(values: Sequence[float]) -> Estimate | None:
 
 
 @dataclass(frozen=True, slots=True)
+class Ratio:
+    """The geometric mean of a ratio over the rounds, with its 95% confidence interval if there are several."""
+
+    mean: float
+    interval: tuple[float, float] | None
+
+
+def ratio_interval(ratios: Sequence[float]) -> Ratio | None:
+    """Estimate a ratio from its positive value in each round. Logarithms make a half and a double cancel out."""
+    found = estimate([math.log(one) for one in ratios])
+    if found is None:
+        return None
+    mean = math.exp(found.mean)
+    return Ratio(mean, None if found.error is None else (mean / math.exp(found.error), mean * math.exp(found.error)))
+
+
+@dataclass(frozen=True, slots=True)
 class Difference:
     """The difference between the means of two samples."""
 

@@ -9,7 +9,7 @@ import msgspec
 
 from bench.baselines.released import RELEASE, RIVAL_RELEASE
 from bench.floor import Floor, mean_floor
-from bench.scenario import COMETBFT_TUNINGS, Baseline
+from bench.scenario import COMETBFT_TUNINGS, WITH_CONTRACT, Baseline
 from bench.series import Figure, counterparts, group, latency_ms, network_of, rss_max_bytes, total_cpu_us_per_tx
 from bench.stats import median, ratio
 from bench.summary import PointResult, doubt_about, mean_of
@@ -195,11 +195,6 @@ def _rss_grown(points: Points) -> float | None:
     return ratio(_mean(_grown(points, LATE), "own_bytes"), MIB)
 
 
-def _two_cores(points: Points) -> float | None:
-    peaks = {one.stage: one.throughput for one in points if one.n == 1 and one.loop == "closed"}
-    return ratio(peaks.get("two-cores"), peaks.get("one-core"))
-
-
 def _catch_up(points: Points) -> float | None:
     point = next((one for one in points if one.catch_up is not None), None)
     floor = floor_of(point)
@@ -252,6 +247,7 @@ def _by_cometbft(
         if ours is None:
             return None
         ran = _cometbft(points, ours.workload)
+        ran = [one for one in ran if (one.stage == WITH_CONTRACT) == (tuned == WITH_CONTRACT)]
         alike = counterparts(ours, ran)
         theirs = {one.stage: value for one in alike if (value := figure(one)) is not None}
         is_steady = any(one.stage == tuned and not doubt_about(one) for one in alike)
@@ -259,6 +255,12 @@ def _by_cometbft(
         return ratio(figure(ours), best(list(theirs.values()))) if is_complete else None
 
     return compared
+
+
+def _compared_peak(points: Points) -> PointResult | None:
+    """Return the peak, or else the first closed loop on a chain that has grown in turn with CometBFT's."""
+    alike = (one for one in points if (one.n, one.workload, one.operations, one.loop) == (N, "minimal", 1, "closed"))
+    return peak(points) or next(filter(is_plain, alike), None)
 
 
 def _at_quarter_of_cometbft(points: Points) -> PointResult | None:
@@ -357,14 +359,14 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "growth_bytes": lambda points: _mean(_grown(points, LATE), "written_bytes_per_tx"),
     "rss_idle_mib": _rss_idle,
     "rss_grown_mib": _rss_grown,
-    "two_cores": _two_cores,
     "catch_up": _catch_up,
     "crashed_backup": _crashed_backup,
     "primary_gap_s": _primary_gap,
-    "by_cometbft": _by_cometbft(peak, _throughput, max, "cometbft"),
+    "by_cometbft": _by_cometbft(_compared_peak, _throughput, max, "cometbft"),
     "best_by_cometbft": _best_by_cometbft,
     "senders_by_cometbft": _by_cometbft(_with_many_senders, _throughput, max, "cometbft"),
-    "cpu_by_cometbft": _by_cometbft(peak, _tx_per_cpu_s, max, "cometbft"),
+    "senders_by_contract": _by_cometbft(_with_many_senders, _throughput, max, WITH_CONTRACT),
+    "cpu_by_cometbft": _by_cometbft(_compared_peak, _tx_per_cpu_s, max, "cometbft"),
     "p50_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p50_s"), min, "cometbft-latency"),
     "p99_by_cometbft": _by_cometbft(_at_quarter_of_cometbft, latency_ms("p99_s"), min, "cometbft-latency"),
     "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),

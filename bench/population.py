@@ -24,7 +24,7 @@ __all__ = [
     "rulebook_of",
 ]
 
-KINDS = ("record", "access", "consent", "revoke", "identity", "credential", KIND)
+KINDS = ("record", "access", "consent", "revoke", "identity", "credential", KIND, "lease", "close")
 
 
 def population_of(

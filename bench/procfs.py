@@ -46,6 +46,11 @@ def exact_cpu_s(pids: Iterable[int]) -> float:
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # The clock id of clock_getcpuclockid(3).
 
 
+def peak_rss_bytes(pid: int) -> int:
+    """Return the highest resident memory that a running process has had."""
+    return 1024 * int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])
+
+
 def family_of(pid: int) -> list[int]:
     """Return a running process and the children of its main thread."""
     return [pid, *map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]

@@ -59,6 +59,7 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
         f"Started {environment['started']} at commit `{str(environment['commit'])[:12]}`{state}, on: {machine}.",
         notes(results),
         tables.markdown(tables.goals([one for one in judge_all(results.points) if one.value is not None])),
+        tables.markdown(tables.ratios(results.points)) if side_by_side[1] else "",
         tables.markdown(side_by_side) if side_by_side[1] else "",
         tables.markdown(tables.systems(results.points)) if any(not one.n for one in results.points) else "",
         tables.markdown(tables.peaks(results.points)),

@@ -72,6 +72,7 @@ def notes(results: Results) -> str:
 def _measured_sections(points: Sequence[PointResult]) -> dict[str, str]:
     side_by_side = tables.side_by_side(points)
     found = {
+        **({"Ratios to other systems": tables.ratios(points)} if side_by_side[1] else {}),
         **({"Throughput against latency, at equal loads": side_by_side} if side_by_side[1] else {}),
         "Caliper's table": tables.caliper(points),
         "Latency, ms": tables.latencies(points),

@@ -7,14 +7,17 @@ import shutil
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 import trio
 
+from bench.alternation import alternate
 from bench.baselines import run_baseline, run_external, run_rival
 from bench.baselines.transactions import SignedTransactions
 from bench.environment import describe, uncommitted_changes
@@ -26,6 +29,7 @@ from bench.validators import NAMESPACE
 from p2pledger import USES_NATIVE
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 
+T = TypeVar("T")
 RESULTS = "results.json"
 ENVIRONMENT = "environment.json"
 SCENARIO = "scenario.json"
@@ -92,6 +96,11 @@ class RunRecord:
             self.points += [msgspec.structs.replace(one, round=turn, seed=self.seed_of(turn)) for one in found]
             self.save()
 
+    def add(self, turn: int, point: PointResult) -> None:
+        """Save a point of a chain that lasts for all rounds, and so has only one seed."""
+        self.points.append(msgspec.structs.replace(point, round=turn, seed=self.scenario.seed))
+        self.save()
+
     def save(self, *, is_finished: bool = False) -> Results:
         """Write results.json, and return its contents."""
         scenario, missing = self.scenario, list(dict.fromkeys(self.missing))
@@ -154,15 +163,20 @@ async def run_scenario(
     No stage starts after `minutes`. The results list the stages that were skipped. `runner` creates the runner of
     each stage, and so decides where its validators are.
     """
-    began = time.monotonic()
-    ends = began + 60 * minutes
+    ends = time.monotonic() + 60 * minutes
     out.mkdir(parents=True)
     work = out.absolute() / "work"  # Absolute, because baseline programs run in other directories.
     options = ["--external", shlex.join(external)] if external else []
     options += ["--namespace"] if NAMESPACE in os.environ else []
     record = begin_record(scenario, out, ["run", f"DIR/{SCENARIO}", *options])
     try:
-        for turn in range(scenario.rounds):
+        for stage, n in [(one, n) for one in scenario.stages if one.alternate for n in one.n]:
+            if time.monotonic() > ends:
+                record.missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
+            else:
+                await _run_alternating(record, stage, n, work / f"{stage.name}-n{n}", show)
+        began, in_rounds = time.monotonic(), [stage for stage in scenario.stages if not stage.alternate]
+        for turn in range(scenario.rounds if in_rounds or scenario.baselines or external else 0):
             place, seeded = work / str(turn), msgspec.structs.replace(scenario, seed=record.seed_of(turn))
             if scenario.rounds > 1:
                 show.step(_round_heading(turn, scenario.rounds, time.monotonic() - began))
@@ -172,7 +186,7 @@ async def run_scenario(
                         await run_baseline(
                             name, seeded, place / name, points, record.missing, show, record.of_round(turn)
                         )
-            for stage, n in [(one, n) for one in scenario.stages for n in one.n]:
+            for stage, n in [(one, n) for one in in_rounds for n in one.n]:
                 if time.monotonic() > ends:
                     record.missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
@@ -197,6 +211,14 @@ async def run_scenario(
 def _round_heading(turn: int, rounds: int, spent_s: float) -> str:
     left = f", about {math.ceil(spent_s / turn * (rounds - turn) / 60)} min left" if turn else ""
     return f"round {turn} ({turn + 1} of {rounds}){left}"
+
+
+async def _run_alternating(record: RunRecord, stage: Stage, n: int, folder: Path, show: ProgressDisplay) -> None:
+    scenario = record.scenario
+    ours = StageRunner(stage, n, folder / "ours", record.out / "raw", scenario.seed, scenario.floor_seconds, show)
+    async with recording_failure(f"stage {stage.name} n={n}", record.failed, show):
+        await alternate(ours, scenario.rounds, folder, record.add, record.missing, show)
+    shutil.rmtree(folder, ignore_errors=True)
 
 
 async def _run_rivals(record: RunRecord, stage: Stage, n: int, turn: int, folder: Path, show: ProgressDisplay) -> None:
@@ -251,12 +273,15 @@ def _completed(points: Sequence[PointResult], scenario: Path) -> Iterator[PointR
 def start(
     scenario: Scenario, out: Path, show: ProgressDisplay, external: tuple[str, ...] = (), minutes: float = math.inf
 ) -> Results:
-    """Run `run_scenario` in a new event loop. If several tasks fail, raise the first error."""
+    """Run `run_scenario` in a new event loop."""
+    return in_event_loop(partial(run_scenario, scenario, out, show, external, minutes))
+
+
+def in_event_loop(work: Callable[[], Awaitable[T]]) -> T:
+    """Run a benchmark in a new event loop. If several tasks fail, raise the first error."""
     try:
         # Interrupt only at trio checkpoints. An interrupt while a process is being started would orphan it.
-        return trio.run(
-            run_scenario, scenario, out, show, external, minutes, restrict_keyboard_interrupt_to_checkpoints=True
-        )
+        return trio.run(work, restrict_keyboard_interrupt_to_checkpoints=True)
     except BaseExceptionGroup as group:
         raise _first(group) from group
 

@@ -27,9 +27,9 @@ from p2pledger.sim.workload import load_workload
 _FILE_BYTES_MAX = 16 * 1024 * 1024
 SCENARIOS = Path(__file__).parent / "scenarios"
 
-Workload = Literal["minimal", "consents", "health"]
+Workload = Literal["minimal", "consents", "health", "regional"]
 Baseline = Literal["cometbft", "cometbft-latency", "release", "pysyncobj", "etcd", "postgres"]
-Rival = Literal["cometbft", "cometbft-latency", "release-0.3.0"]
+Rival = Literal["cometbft", "cometbft-latency", "cometbft-consents", "release-0.3.0"]
 """A baseline that can run the points of a stage."""
 Positive = Annotated[float, Meta(gt=0)]
 NotNegative = Annotated[float, Meta(ge=0)]
@@ -37,7 +37,9 @@ Count = Annotated[int, Meta(ge=1)]
 Sizes = Annotated[tuple[Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)], ...], Meta(min_length=1)]
 Slug = Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,40}$")]
 Reference = Annotated[str, Meta(pattern=r"^([a-z0-9][a-z0-9-]{0,40}/)?[a-z0-9][a-z0-9-]{0,40}$")]
-COMETBFT_TUNINGS = {"cometbft": "throughput", "cometbft-latency": "latency"}
+WITH_CONTRACT = "cometbft-consents"
+"""The CometBFT whose application has the checks and rows of our contract for consents. The others only store."""
+COMETBFT_TUNINGS = {"cometbft": "throughput", "cometbft-latency": "latency", WITH_CONTRACT: "throughput"}
 """The baselines that run CometBFT, and what each is tuned for."""
 
 
@@ -109,15 +111,15 @@ class Stage(_Table, frozen=True, kw_only=True):
     name: Slug
     n: Sizes = (4,)
     workload: str = "minimal"
-    """`minimal`, `consents`, `health`, or your own `Workload` as `module:NAME` or `file.py:NAME`, whose application the
-    validators then run. A relative path starts at the scenario file.
+    """`minimal`, `consents`, `health`, `regional`, or your own `Workload` as `module:NAME` or `file.py:NAME`, whose
+    application the validators then run. A relative path starts at the scenario file.
     """
     points: Annotated[tuple[Point, ...], Meta(min_length=1)]
     clients: Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)] = 2
     """The number of load processes."""
     senders: Annotated[int, Meta(ge=1, le=32)] = 16
     """The number of sending organisations, including founders. An account can have 1,023 transactions in flight."""
-    patients: Annotated[int, Meta(ge=1, le=100_000)] = 400
+    patients: Annotated[int, Meta(ge=1, le=1_000_000)] = 400
     """The number of patients. In the workload `consents`, each of them is a sender."""
     zipf: Annotated[float, Meta(ge=0, le=3)] = 0.0
     """The exponent of the Zipf distribution from which patients are drawn. 0 is uniform."""
@@ -137,6 +139,10 @@ class Stage(_Table, frozen=True, kw_only=True):
     compare_with: tuple[Rival, ...] = ()
     """Other systems that run this stage's points just before it, in this order. They get the same workload, numbers in
     flight, rates, warm-ups and windows.
+    """
+    alternate: bool = False
+    """Whether our chain and CometBFT's stay up for all rounds, and take turns at each point (bench/alternation.py).
+    Such a stage runs before all others.
     """
 
     @property
@@ -237,7 +243,7 @@ def _with_workload(stage: Stage, folder: Path, where: str) -> Stage:
         return stage
     if ":" not in stage.workload:
         raise InvalidInput(
-            f"{where}: unknown workload {stage.workload!r}; use minimal, consents, health, or your own as "
+            f"{where}: unknown workload {stage.workload!r}; use minimal, consents, health, regional, or your own as "
             "module:NAME or file.py:NAME"
         )
     if stage.zipf or any(point.workload or point.payload_bytes for point in stage.points):
@@ -287,8 +293,14 @@ def _check_rivals(stage: Stage, scenario: Scenario, where: str) -> None:
     """Refuse a stage that one of the systems in its `compare_with` could not run as we do."""
     _check_distinct(list(stage.compare_with), f"{where}: compare_with")
     workloads = {point.workload or stage.workload for point in stage.points}
-    if "release-0.3.0" in stage.compare_with and "consents" in workloads:
-        raise InvalidInput(f"{where}: the benchmark of release 0.3.0 has no workload consents; use minimal or health")
+    if "release-0.3.0" in stage.compare_with and (newer := workloads & {"consents", "regional"}):
+        raise InvalidInput(
+            f"{where}: the benchmark of release 0.3.0 has no workload {min(newer)}; use minimal or health"
+        )
+    if WITH_CONTRACT in stage.compare_with and workloads != {"consents"}:
+        raise InvalidInput(f"{where}: {WITH_CONTRACT} runs only the workload consents")
+    if stage.alternate and (not stage.compare_with or "release-0.3.0" in stage.compare_with):
+        raise InvalidInput(f"{where}: alternate needs a compare_with that names only configurations of CometBFT")
     for name in _cometbfts(stage):
         if name in scenario.baselines:
             raise InvalidInput(f"{where}: {name} is in both baselines and compare_with; remove it from one")

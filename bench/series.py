@@ -8,7 +8,7 @@ from typing import TypeVar
 from bench.confidence import Estimate, estimate
 from bench.summary import PointResult, mean_of
 
-_SERVERS = {"cometbft": 4, "cometbft-latency": 4, "etcd": 3}
+_SERVERS = {"cometbft-consents": 4, "cometbft": 4, "cometbft-latency": 4, "etcd": 3}
 """The default sizes of the baselines whose servers are separate processes."""
 T = TypeVar("T")
 Figure = Callable[[PointResult], float | None]
@@ -32,9 +32,14 @@ def cpu_us_per_tx(point: PointResult) -> float | None:
     return mean_of(point.validators, "cpu_us_per_tx")
 
 
+def servers_cpu_us_per_tx(point: PointResult) -> float | None:
+    """Return the CPU time per transaction of all validators together, without the clients."""
+    return point.servers_us_per_tx or sum(one.cpu_us_per_tx for one in point.validators if one) or None
+
+
 def total_cpu_us_per_tx(point: PointResult) -> float | None:
     """Return the CPU time per transaction of all validators and all clients together."""
-    servers = point.servers_us_per_tx or sum(one.cpu_us_per_tx for one in point.validators if one)
+    servers = servers_cpu_us_per_tx(point)
     return servers + (point.clients_us_per_tx or 0.0) if servers else None
 
 

@@ -3,7 +3,9 @@
 import gzip
 import json
 import time
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Protocol
@@ -31,7 +33,7 @@ from bench.summary import (
     validator_figures,
     window_of,
 )
-from bench.validators import SETTLE_S, Counters, Sample, Validators
+from bench.validators import READY_S_MAX, SETTLE_S, Counters, Sample, Validators
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.primitives.errors import Unavailable
 
@@ -73,7 +75,7 @@ class StageRunner:
         self.stage = stage
         self.n = n
         self._folder = folder
-        self._raw = raw
+        self._raw = self._first_raw = raw
         self._seed = seed
         self._floor_s = floor_s
         self._show = show
@@ -85,6 +87,17 @@ class StageRunner:
 
     async def run(self, keep: list[PointResult]) -> None:
         """Run the stage, appending each point's result to `keep` as soon as it is measured."""
+        async with self.running():
+            for number, point in enumerate(self.stage.points):
+                keep.append(await (await self.prepare(number, point))())
+
+    @property
+    def seed(self) -> int:
+        return self._seed
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Validators]:
+        """Create the consortium with its people, and keep its validators running for any number of loads."""
         stage, n = self.stage, self.n
         self._show.step(f"{stage.name}: {n} validator{'s' if n > 1 else ''}")
         self._folder.mkdir(parents=True)
@@ -95,8 +108,7 @@ class StageRunner:
                 await self._validators.start()
                 idle = await self._quiet_counters()
                 self._rss_idle = int(median([one.rss_bytes for one in idle if one is not None]))
-                for number, point in enumerate(stage.points):
-                    keep.append(await self._point(number, point))
+                yield self._validators
                 await self._validators.stop()
             finally:
                 with trio.CancelScope(shield=True):
@@ -115,11 +127,39 @@ class StageRunner:
         if stage.prefill:
             self._show.step(f"  {stage.prefill:,} transactions prefilled in {time.monotonic() - began:.0f} s")
 
+    # Several rounds on one chain
+
+    def begin_round(self, turn: int) -> None:
+        """Put the raw files of the next points into this round's folder."""
+        self._raw = self._first_raw / (str(turn) if turn else "")
+
+    async def suspend(self) -> None:
+        """Stop the validators from running."""
+        for seat in range(self.n):
+            await self._validators.pause(seat)
+
+    async def resume(self) -> None:
+        """Let the validators run again, and wait until each has committed a block. Raise Unavailable on timeout."""
+        validators = self._validators
+        for seat in range(self.n):
+            await validators.resume(seat)
+        with trio.move_on_after(READY_S_MAX):
+            height = max((one.height for one in await validators.all_counters() if one), default=0)
+            while not all(one and one.height > height for one in await validators.all_counters()):
+                continue
+            return
+        raise Unavailable(f"the validators made no heartbeat block within {READY_S_MAX:g} s of being resumed")
+
     # A point
 
-    async def _point(self, number: int, point: Point) -> PointResult:
+    async def prepare(self, number: int, point: Point) -> Callable[[], Awaitable[PointResult]]:
+        """Sign a point's transactions, and return the function that sends and measures them."""
+        return partial(self._measure, point, *await self._prepare(number, point))
+
+    async def _measure(
+        self, point: Point, rate: float | None, planned: list[PlannedTransaction], dues: Sequence[float] | None
+    ) -> PointResult:
         stage, validators = self.stage, self._validators
-        rate, planned, dues = await self._prepare(number, point)
         seconds = point.warm_up_s + point.duration_s
         away = await self._take_one_away() if point.catch_up else None
         before_floor = await validators.floor(self._floor_s)
@@ -167,7 +207,7 @@ class StageRunner:
         rate, seconds = offered_rate(self.stage, point, self._done), point.warm_up_s + point.duration_s
         dues = due_times(point, rate, self._seed, number)
         count = int(point.pool_tps * seconds) if dues is None else len(dues)
-        await self._send_all(self._population.stock(workload, count, zipf), "granting consents to revoke")
+        await self._send_all(self._population.stock(workload, count, zipf), "granting what the load will end")
         return rate, self._sign(point, workload, count), dues
 
     def _load_fields(

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from bench.confidence import Estimate
+from bench.confidence import Estimate, Ratio, ratio_interval
 from bench.curves import offered
 from bench.goals import Verdict, floor_of, latency_unit_ms, outside_us
 from bench.series import (
@@ -15,6 +15,7 @@ from bench.series import (
     load_of,
     rss_max_bytes,
     series_of,
+    servers_cpu_us_per_tx,
     total_cpu_us_per_tx,
 )
 from bench.stats import median, ratio
@@ -170,6 +171,7 @@ def systems(points: Sequence[PointResult]) -> Table:
         "p99 ms": latency_ms("p99_s"),
         "CPU µs/tx, all processes": total_cpu_us_per_tx,
         "of which clients": lambda point: point.clients_us_per_tx,
+        "without clients": servers_cpu_us_per_tx,
     }
     rows = [(one.first.name, *(_range(one.values(figure)) for figure in figures.values())) for one in series_of(points)]
     return ("Median (range)", *figures), rows
@@ -210,6 +212,32 @@ def side_by_side(points: Sequence[PointResult]) -> Table:
         "our tx/s ÷ theirs",
         "our p50 ÷ theirs",
     ), rows
+
+
+def ratios(points: Sequence[PointResult]) -> Table:
+    """Tabulate our figures divided by each other system's at the same load, with 95% confidence intervals."""
+    figures: dict[str, Figure] = {
+        "tx/s": FIGURES["throughput_tps"],
+        "p50": latency_ms("p50_s"),
+        "p99": latency_ms("p99_s"),
+        "CPU/tx with clients": total_cpu_us_per_tx,
+        "CPU/tx without clients": servers_cpu_us_per_tx,
+    }
+    rows: list[tuple[str, ...]] = []
+    for series in series_of(one for one in points if one.n and not one.release):
+        ours = {one.round: one for one in series.rounds}
+        for system in series_of(other for one in series.rounds for other in counterparts(one, points)):
+            values = [[ratio(of(ours[one.round]), of(one)) for one in system.rounds] for of in figures.values()]
+            cells = [ratio_range(ratio_interval([*filter(None, one)])) if all(one) else MISSING for one in values]
+            rows.append((series.first.name, conditions_of(system.first)["system"], str(len(system.rounds)), *cells))
+    return ("Ours ÷ theirs (95% interval)", "System", "rounds", *figures), rows
+
+
+def ratio_range(found: Ratio | None) -> str:
+    """Format a ratio, followed by its confidence interval if it has one."""
+    if found is None:
+        return MISSING
+    return number(found.mean) + ("" if found.interval is None else f" ({' to '.join(map(number, found.interval))})")
 
 
 def _mean_in_flight(point: PointResult) -> float | None:

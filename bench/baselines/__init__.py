@@ -9,7 +9,7 @@ import shutil
 import socket
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -18,12 +18,12 @@ import msgspec
 import trio
 
 from bench.baselines.links import PeerLinks, peer_links
-from bench.baselines.loading import Loading
+from bench.baselines.loading import CAVEATS, Loading
 from bench.baselines.released import prepare_rival, run_release, run_stage
 from bench.baselines.servers import Servers, cometbft, etcd, postgres
 from bench.baselines.transactions import SignedTransactions
 from bench.progress import ProgressDisplay
-from bench.scenario import COMETBFT_TUNINGS, Baseline, Point, Rival, Scenario, Stage
+from bench.scenario import COMETBFT_TUNINGS, WITH_CONTRACT, Baseline, Point, Rival, Scenario, Stage
 from bench.summary import PointResult
 from p2pledger.primitives.errors import Unavailable
 
@@ -163,6 +163,28 @@ async def run_rival(
         await loading.run(points, earlier)
 
 
+@asynccontextmanager
+async def running_rivals(
+    stage: Stage, n: int, seed: int, folder: Path, missing: list[str], show: ProgressDisplay
+) -> AsyncIterator[dict[str, Loading]]:
+    """Start and suspend each CometBFT in a stage's `compare_with`. If it cannot be built, note that in `missing`."""
+    signed, size = SignedTransactions(stage, seed, folder), None if stage.n == (VALIDATORS,) else n
+    rivals: dict[str, Loading] = {}
+    async with AsyncExitStack() as stack:
+        for name in stage.compare_with:
+            try:
+                await _build_cometbft(show)
+            except Unavailable as error:
+                _skip(name, error, missing, show)
+                continue
+            show.step(f"{name}: {CAVEATS[name]}")
+            (folder / name).mkdir(parents=True)
+            rivals[name] = await stack.enter_async_context(_cometbft(name, stage, n, size, signed, folder / name, show))
+            await rivals[name].wait_for_commits()
+            await rivals[name].suspend()
+        yield rivals
+
+
 @contextmanager
 def _skipping(name: str, missing: list[str], show: ProgressDisplay) -> Iterator[None]:
     try:
@@ -181,7 +203,11 @@ async def _cometbft(
     name: str, stage: Stage, n: int, size: int | None, signed: SignedTransactions, folder: Path, show: ProgressDisplay
 ) -> AsyncIterator[Loading]:
     """Start n validators of CometBFT on a new chain. Call `_build_cometbft` first."""
-    program = (str(COMETBFT_PROGRAM), "-tuning", COMETBFT_TUNINGS[name])
+    program: tuple[str, ...] = (str(COMETBFT_PROGRAM), "-tuning", COMETBFT_TUNINGS[name])
+    if name == WITH_CONTRACT:
+        signed = SignedTransactions(stage, signed.seed, folder)  # Its senders must be registered first.
+        signed.write_state(folder / "state.rows")
+        program += ("-state", str(folder / "state.rows"))
     async with cometbft(program, folder, free_ports(3 * n), stage.wan, signed.seed) as servers:
         command = (*program, "client", str(folder), *servers.endpoints)
         yield Loading(name, stage, folder, show, signed, servers, [command] * stage.clients, size)

@@ -1,8 +1,10 @@
 """Send the points of a stage to another system that is already running, and compute its figures."""
 
+import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -25,9 +27,12 @@ CAVEATS = {
     "postgres": "1 server, no replication, no signatures, no TLS; synchronous_commit and fsync on",
     "cometbft": "tuned for throughput: no mempool gossip, batch verification; no contracts, receipts or state tree",
     "cometbft-latency": "tuned for latency: mempool gossip, short timers; no contracts, receipts or state tree",
+    "cometbft-consents": "tuned for throughput, with the checks, rows, receipts and state tree of our consent contract",
     "external": "its guarantees depend on the adapter command",
 }
 NO_WAN = "; the scenario's wan does not apply, because the benchmark runs no links between its nodes"
+PROBE = Point(name="probe", in_flight=32, warm_up_s=0, duration_s=60, drain_s=60)
+"""A few unmeasured transactions, which show that a system is ready."""
 
 
 @dataclass(frozen=True)
@@ -64,15 +69,41 @@ class Loading:
             if point.rate is None and point.outside_reference and point.of not in throughputs:
                 raise Unavailable(f"point {point.name} is relative to {point.of}, which has not been measured")
             rate = offered_rate(self.stage, point, throughputs)
-            result = await self._measure(number, msgspec.structs.replace(point, rate=rate))
+            result = await (await self.prepare(number, msgspec.structs.replace(point, rate=rate)))()
             keep.append(result)
             throughputs[point.name] = throughputs[f"{self.name}/{point.name}"] = result.throughput
 
-    async def _measure(self, number: int, point: Point) -> PointResult:
-        seconds, is_open = point.warm_up_s + point.duration_s, point.loop == "open"
-        dues = due_times(point, point.rate, self.signed.seed, number)
-        count = int(point.pool_tps * seconds) if dues is None else len(dues)
+    async def suspend(self) -> None:
+        """Stop the servers from running."""
+        self.servers.send_signal(signal.SIGSTOP)
+
+    async def resume(self) -> None:
+        """Let the servers run again, and wait until they have got over the timeouts that expired meanwhile."""
+        self.servers.send_signal(signal.SIGCONT)
+        await self.wait_for_commits()
+
+    async def wait_for_commits(self) -> None:
+        """Send a few transactions. Raise Unavailable unless all are committed."""
+        planned = self._take(PROBE, PROBE.in_flight)
+        loaded = await run_load(self.folder / "clients", self._shares(PROBE, planned, None))
+        if sum(row.is_done for row in loaded.rows) < len(planned):
+            raise Unavailable(f"{self.name} did not commit {len(planned)} transactions within two minutes")
+
+    def _take(self, point: Point, count: int) -> list[PlannedTransaction]:
         planned = self.signed.first(point, count, self._sent)
+        self._sent.update(one.data for one in planned)
+        return planned
+
+    async def prepare(self, number: int, point: Point) -> Callable[[], Awaitable[PointResult]]:
+        """Sign the transactions of a point whose rate is known, and return the function that measures it."""
+        dues = due_times(point, point.rate, self.signed.seed, number)
+        count = int(point.pool_tps * (point.warm_up_s + point.duration_s)) if dues is None else len(dues)
+        return partial(self._measure, point, self._take(point, count), dues)
+
+    async def _measure(
+        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
+    ) -> PointResult:
+        seconds, is_open = point.warm_up_s + point.duration_s, point.loop == "open"
         links = self.servers.links
         before_s, relay_before_s = self.servers.cpu_s(), links.cpu_s()
 
@@ -85,6 +116,7 @@ class Loading:
         with self.show.bar(f"{point.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
             loaded = await run_load(self.folder / "clients", shares, progress=progress, meanwhile=[restart_count])
         spent_s = self.servers.cpu_s() - before_s
+        self._sent.difference_update(one.data for one in planned)  # A later load can use those that were left over.
         self._sent.update(planned[row.number].data for row in loaded.rows)
         window, ran_dry = window_of(point, loaded.reports, loaded.rows)
         done = sum(row.is_done for row in loaded.rows)

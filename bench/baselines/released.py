@@ -118,7 +118,7 @@ def stage_plan(stage: Stage, n: int, seed: int, floor_s: float) -> bytes:
     """Return a scenario file for release 0.3.0 with only this stage. Loads relative to other stages need their rate."""
     points = [msgspec.structs.replace(one, load=None, of=None) if one.rate else one for one in stage.points]
     own = msgspec.to_builtins(msgspec.structs.replace(stage, n=(n,), points=tuple(points)))
-    del own["compare_with"]  # The release refuses keys that it does not know.
+    del own["compare_with"], own["alternate"]  # The release refuses keys that it does not know.
     return msgspec.json.encode({"name": "release", "seed": seed, "floor_seconds": floor_s, "stages": [own]})
 
 

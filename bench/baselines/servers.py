@@ -3,6 +3,7 @@
 import os
 import pwd
 import shutil
+import signal
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Sequence
@@ -19,7 +20,7 @@ from bench.sessions import end
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.sim.wan import Wan
 
-READY_S_MAX = 30.0
+READY_S_MAX = 120.0
 POSTGRES_USER = "postgres"
 """The user that Debian's PostgreSQL package creates. We need it because PostgreSQL refuses to run as root."""
 
@@ -35,6 +36,11 @@ class Servers:
     def cpu_s(self) -> float:
         """Return the total CPU time of the servers and their child processes, or 0 if there are none."""
         return sum(seen.cpu_s for pid in self._pids() if (seen := usage(pid)) is not None)
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal to each server."""
+        for process in self.processes:
+            process.send_signal(number)
 
     def _pids(self) -> list[int]:
         own = [process.pid for process in self.processes]
@@ -171,5 +177,6 @@ async def _until_listening(servers: Servers, ports: Sequence[int]) -> None:
 
 async def _end_all(servers: Servers) -> None:
     with trio.CancelScope(shield=True):
+        servers.send_signal(signal.SIGCONT)
         for process in servers.processes:
             await end(process)

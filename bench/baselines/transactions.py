@@ -1,14 +1,16 @@
 """Sign the transactions that other systems receive: those that p2pledger would, but for a throwaway genesis."""
 
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Container
 from functools import cached_property
 from pathlib import Path
 
+from bench.history import History
 from bench.population import PlannedTransaction, Population, WorkloadPopulation, application_setting, population_of
 from bench.scenario import Point, Stage
 from p2pledger.demo.cluster import Cluster
+from p2pledger.primitives.codec import encode
 
 FOUNDERS = 4
 
@@ -32,8 +34,18 @@ class SignedTransactions:
         signed += fresh
         return unsent + fresh
 
+    def write_state(self, path: Path) -> None:
+        """Register the people on the throwaway chain, and write its state to a file. Call this before `first`."""
+        assert not self._signed, "the registrations need the senders' first nonces"
+        with History(list(self._cluster.homes.values())) as history:
+            deque(history.extend(one.data for one in self._population.registrations()), 0)
+            path.write_bytes(encode(list(history.executor.state.scan(b""))))
+
+    @cached_property
+    def _cluster(self) -> Cluster:
+        return Cluster.create(self._folder / "payloads", FOUNDERS, application=application_setting(self._stage))
+
     @cached_property
     def _population(self) -> Population | WorkloadPopulation:
-        cluster = Cluster.create(self._folder / "payloads", FOUNDERS, application=application_setting(self._stage))
-        wallets = [cluster.wallet(name) for name in cluster.names]
-        return population_of(self._stage, cluster.founding, wallets, self.seed, time.time_ns() // 1_000_000)
+        wallets = [self._cluster.wallet(name) for name in self._cluster.names]
+        return population_of(self._stage, self._cluster.founding, wallets, self.seed, time.time_ns() // 1_000_000)

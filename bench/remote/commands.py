@@ -99,7 +99,7 @@ def write_manifests(scenario: Scenario, deployment: kubernetes.Deployment, versi
 def _without_baselines(scenario: Scenario) -> Scenario:
     if not scenario.stages:
         raise InvalidInput(f"the scenario {scenario.name} has only baselines, which run only on this machine")
-    stages = tuple(msgspec.structs.replace(stage, compare_with=()) for stage in scenario.stages)
+    stages = tuple(msgspec.structs.replace(stage, compare_with=(), alternate=False) for stage in scenario.stages)
     return msgspec.structs.replace(scenario, baselines=(), stages=stages)
 
 

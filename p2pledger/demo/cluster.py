@@ -51,6 +51,9 @@ class Member:
     home: Path
     created: CreatedMember = field(repr=False)
     process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
+    python: str = sys.executable
+    checkout: Path | None = None
+    """The source tree from which that interpreter runs the node, if not this one."""
 
     @property
     def layout(self) -> Layout:
@@ -226,8 +229,9 @@ class Cluster:
 
     def _spawn(self, member: Member, environ: Mapping[str, str], arguments: Sequence[str]) -> subprocess.Popen[bytes]:
         with member.log.open("ab") as log:
-            return subprocess.Popen(  # noqa: S603 -- this very interpreter, with arguments of our own
-                [sys.executable, "-m", "p2pledger", "start", "--home", str(member.home), *arguments],
+            return subprocess.Popen(  # noqa: S603 -- our own program, with arguments of our own
+                [member.python, "-m", "p2pledger", "start", "--home", str(member.home), *arguments],
+                cwd=member.checkout,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

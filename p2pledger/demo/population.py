@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import sign
+from p2pledger.health.access import leases
 from p2pledger.health.consent.contracts import (
     AccessRequest,
     ActorOpening,
@@ -42,6 +43,9 @@ HEALTH_MIX: tuple[tuple[str, int], ...] = (
     ("revoke", 5),
 )
 """The share of each kind of transaction, in per cent."""
+REGIONAL_MIX = (("access", 20), ("lease", 20), ("close", 20), *HEALTH_MIX[1:])
+"""The same where gateways read charts: two thirds of the accesses open or close a lease."""
+_MIXES = {"health": HEALTH_MIX, "regional": REGIONAL_MIX}
 _ONLY_KINDS = {"minimal": "record", "consents": "consent"}
 """The workloads that have a single kind of transaction. Organisations sign records, and patients their own consents."""
 _COMPARTMENT_BYTES = 19
@@ -127,7 +131,9 @@ class Population:
         patients: int,
         seed: int,
         now_ms: int,
+        valid_days: int = 30,
     ) -> None:
+        self._valid_ms = valid_days * DAY_MS
         self.founding = founding
         self.rng = random.Random(seed)  # noqa: S311 -- synthetic people
         self._now_ms = now_ms
@@ -143,6 +149,8 @@ class Population:
                 organisation.readers.append((persona, Sender(persona.signing)))
         self.patients = [self._patient(number) for number in range(patients)]
         self._revocable: list[tuple[Patient, bytes]] = []
+        self._open_leases: list[tuple[int, bytes]] = []
+        """The session and id of each lease that `stock` has opened."""
         senders = [organisation.sender for organisation in self.organisations]
         senders += [sender for organisation in self.organisations for _, sender in organisation.readers]
         senders += [patient.sender for patient in self.patients]
@@ -169,7 +177,7 @@ class Population:
             compartments=None,
             months=None,
             valid_from_ms=Millis(self._now_ms - 3_600_000),
-            valid_to_ms=Millis(self._now_ms + 30 * DAY_MS),
+            valid_to_ms=Millis(self._now_ms + self._valid_ms),
             max_uses=0,
             exceptions=(),
             btg="policy",
@@ -226,7 +234,7 @@ class Population:
         return self._signed("identity", session, sender, [operation], [self.organisations[session].sender.key])
 
     def _entitlements_signed(self) -> Iterator[PlannedTransaction]:
-        valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + 30 * DAY_MS)
+        valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + self._valid_ms)
         for number, organisation in enumerate(self.organisations):
             for persona, _ in organisation.readers:
                 issue = CredentialIssue(persona.did, "physician", self._bytes(32), *valid)
@@ -239,14 +247,12 @@ class Population:
     def plan(
         self, workload: str, count: int, zipf: float, operations: int = 1, payload_bytes: int = 0
     ) -> Iterator[PlannedTransaction]:
-        """Yield `count` transactions of the workload `minimal`, `consents` or `health`. For `health`, call `stock`
-        first.
+        """Yield `count` transactions of a workload: `minimal`, `consents`, or after `stock`, `health` or `regional`.
 
         Raise InvalidInput if every patient has reached the limit on consents.
         """
         law = Zipf(len(self.patients), zipf)
-        kinds = [kind for kind, _ in HEALTH_MIX]
-        weights = [weight for _, weight in HEALTH_MIX]
+        kinds, weights = zip(*_MIXES.get(workload, HEALTH_MIX), strict=True)
         for _ in range(count):
             kind = _ONLY_KINDS.get(workload) or self.rng.choices(kinds, weights)[0]
             patient = self.patients[law.draw(self.rng)]
@@ -256,6 +262,10 @@ class Population:
                     yield self._signed(kind, patient.session, self.organisations[patient.session].sender, records)
                 case "access":
                     yield self._access(patient)
+                case "close" if self._open_leases:
+                    yield self._close(*self._open_leases.pop())
+                case "lease" | "close":
+                    yield self._lease(patient, leases.LEASE + self._bytes(12))
                 case "consent":
                     yield self._consent(patient)
                 case "revoke" if self._revocable:
@@ -267,8 +277,8 @@ class Population:
                     yield self._registration(session, persona, "practitioner", Sender(persona.signing))
 
     def stock(self, workload: str, count: int, zipf: float) -> list[PlannedTransaction]:
-        """Return the consents that the next `count` transactions of `workload` will revoke. Commit these first."""
-        if workload != "health":
+        """Return the consents and leases that the next `count` transactions will end. Commit these first."""
+        if workload not in _MIXES:
             return []
         law = Zipf(len(self.patients), zipf)
         wanted = max(0, int(count * 0.06) + 5 - len(self._revocable))
@@ -280,7 +290,15 @@ class Population:
             self._revocable.append((patient, grant.consent_id))
             granted.append(self._signed("consent", patient.session, patient.sender, [grant]))
         self.rng.shuffle(self._revocable)
+        for _ in range(int(count * 0.21) + 5 - len(self._open_leases) if workload == "regional" else 0):
+            patient, access = self.patients[law.draw(self.rng)], leases.LEASE + self._bytes(12)
+            self._open_leases.append((patient.session, access))
+            granted.append(self._lease(patient, access))
         return granted
+
+    def advance_to(self, now_ms: int) -> None:
+        """Sign later transactions as of this time. Credentials and the first consents last for `valid_days`."""
+        self._now_ms = now_ms
 
     def release_nonces(self, unsent: Iterable[PlannedTransaction]) -> None:
         """Release the nonces of transactions that will never be sent, and all later nonces of their senders.
@@ -311,7 +329,7 @@ class Population:
 
     def emergency_credentials(self) -> Iterator[PlannedTransaction]:
         """Yield the credentials with which every practitioner may break the glass."""
-        valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + 30 * DAY_MS)
+        valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + self._valid_ms)
         for number, organisation in enumerate(self.organisations):
             team = Group(self._bytes(16), is_break_glass=True)
             for persona, _ in organisation.readers:
@@ -347,6 +365,32 @@ class Population:
             pop=sign_pop(reader.signing, self.founding.chain, ephemeral, access, scope),
             not_after_ms=Millis(self._now_ms + DAY_MS),
         )
+
+    def _lease(self, patient: Patient, access: bytes) -> PlannedTransaction:
+        """Sign a request for an hour's lease on the whole chart. The custodian's key stands for its gateway's."""
+        reader, sender = self.rng.choice(self.organisations[patient.readers].readers)
+        gateway = self.organisations[patient.session].sender.key.public
+        request = AccessRequest(
+            access_id=access,
+            organisation=reader.organisation,
+            pid=patient.persona.did,
+            basis=patient.basis.consent_id,
+            purpose="TREAT",
+            actor_opening=patient.opening,
+            scope_commit=leases.NO_SCOPE,
+            n_records=1,
+            compartments=tuple(self._bytes(16) for _ in range(leases.WHOLE_CHART)),
+            labels=(),
+            months=None,
+            reader_eph_x25519=gateway,
+            pop=sign_pop(reader.signing, self.founding.chain, gateway, access, leases.NO_SCOPE),
+            not_after_ms=Millis(self._now_ms + 3_600_000),
+        )
+        return self._signed("lease", patient.readers, sender, [request])
+
+    def _close(self, session: int, access: bytes) -> PlannedTransaction:
+        close = leases.LeaseClose(access, answers=20, records=80, head=self._bytes(32))
+        return self._signed("close", session, self.organisations[session].sender, [close])
 
     def _consent(self, drawn: Patient) -> PlannedTransaction:
         patient = self._with_room(drawn)

@@ -3,9 +3,10 @@
 //	cometbft found HOME NODE...       make keys and the genesis
 //	cometbft node HOME INDEX NODE...  run one validator until SIGTERM
 //	cometbft client HOME NODE...      submit transactions read as JSON lines, and report when they are durable
+//	cometbft -state FILE apply        execute one block of consents from stdin, for a test
 //
 // A NODE is P2P:RPC:NEWS, its three ports on loopback. The option -tuning, before the command, configures a validator
-// for throughput (the default) or for latency.
+// for throughput (the default) or for latency. With -state, it runs p2pledger's contract for consents (consents.go).
 package main
 
 import (
@@ -31,7 +32,10 @@ func parsePorts(arguments []string) ([]ports, error) {
 	return nodes, nil
 }
 
-func run(arguments []string, tuning string) error {
+func run(arguments []string, tuning, statePath string) error {
+	if len(arguments) == 1 && arguments[0] == "apply" {
+		return applyBlock(statePath)
+	}
 	if len(arguments) < 3 {
 		return fmt.Errorf("usage: cometbft found|node|client HOME [INDEX] P2P:RPC:NEWS...")
 	}
@@ -54,7 +58,7 @@ func run(arguments []string, tuning string) error {
 	case "found":
 		return found(home, nodes)
 	case "node":
-		return runNode(home, index, nodes, tuning)
+		return runNode(home, index, nodes, tuning, statePath)
 	case "client":
 		return runClient(nodes)
 	}
@@ -63,8 +67,9 @@ func run(arguments []string, tuning string) error {
 
 func main() {
 	tuning := flag.String("tuning", "throughput", "throughput or latency")
+	statePath := flag.String("state", "", "a file with state rows, on which to run the consent contract")
 	flag.Parse()
-	if err := run(flag.Args(), *tuning); err != nil {
+	if err := run(flag.Args(), *tuning, *statePath); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -210,8 +210,6 @@ def test_goals_that_compare_points_find_both() -> None:
         changed(peak, n=7, validators=[validator(cpu_us_per_tx=110.0)] * 7),
         changed(peak, point="crashed", throughput=6_650.0, faults=[FaultNote(0.0, "crash backup: validator 1")]),
         changed(peak, point="killed", loop="open", longest_gap_s=1.4, faults=[FaultNote(2.0, "crash primary: x")]),
-        changed(peak, stage="one-core", n=1, throughput=5_000.0),
-        changed(peak, stage="two-cores", n=1, throughput=8_000.0),
         changed(peak, stage="away", catch_up=CatchUp(15_000, 1.0, 1.0)),
         changed(
             peak, point="late-ten", operations=10, executed_before=50_000, validators=[validator(cpu_us_per_tx=900.0)]
@@ -227,7 +225,6 @@ def test_goals_that_compare_points_find_both() -> None:
     assert (found["B8"], found["B8-bytes"]) == (pytest.approx(1.2), 1_000)
     assert found["B8-bytes-old"] == pytest.approx(1_000 / 12_050)
     assert (found["B9-idle"], found["B9-2M"]) == (64, 60)
-    assert found["B10"] == 1.6
     assert found["B11"] == pytest.approx(0.75)
     assert (found["B12-backup"], found["B12-primary"]) == (0.95, 1.4)
     assert found["B13"] == 3.5
