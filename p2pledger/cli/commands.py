@@ -52,6 +52,9 @@ SECTIONS = {
         TopLevelCommand(
             "patient", "records.patient:patient", "Record paper forms, issue claim codes, merge duplicates."
         ),
+        TopLevelCommand(
+            "naming", "identities.naming:naming", "Rename accounts; change identity provider or FHIR server."
+        ),
         TopLevelCommand("consent", "consents.consent:consent", "Grant, restrict, revoke and list consents."),
         TopLevelCommand(
             "access", "access_log.access:access", "Request access to records, and handle emergency access."

@@ -32,6 +32,8 @@ from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.machines import require_same_records
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.people.naming import check_at_start
+from p2pledger.custodian.people.survey import SURVEY_EVERY_S, list_systems_once, survey
 from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
@@ -61,6 +63,7 @@ from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.records.vault_service import RecordService
 from p2pledger.records.withheld import WithheldFile
+from p2pledger.service.jobs import repeat
 from p2pledger.service.runner import OpsPort, Runner, Serve, Service
 from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.home_lock import exclusive_lock, holder_of
@@ -280,6 +283,7 @@ class VaultProcess:
         self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
+        self._survey = partial(survey, tables, custodian, vault)
         self._restores = RestoreWatcher(lambda: node.ledger, home, tables)
         self._briefers = {
             place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
@@ -311,6 +315,7 @@ class VaultProcess:
         )
         service.readiness = partial(self._readiness, trio.current_time() + RECHECK_S_MAX)
         async with service.tasks() as nursery:
+            await nursery.start(check_at_start, partial(list_systems_once, self._tables))
             try:
                 ports["vault"] = await nursery.start(port.serve, listen.host, listen.port)
             except OSError as error:
@@ -350,6 +355,7 @@ class VaultProcess:
         dispatcher, staff = self._dispatcher, self._dispatcher.staff
         jobs: dict[str, list[Job]] = {
             "enrolment sender": [dispatcher.patients.send_always],
+            "patient survey": [partial(repeat, "patient survey", SURVEY_EVERY_S, self._survey)],
             "emergency openings": [dispatcher.summaries.anchor_always],
             "staff checks": [staff.check_always, staff.suspend_deactivated_always, staff.retry_deferred_forever],
             "failover replicas": [

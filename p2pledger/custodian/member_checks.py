@@ -9,6 +9,7 @@ from p2pledger.custodian.address_checks import check_addresses
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.copy_checks import check_last_backup, check_log_copies
 from p2pledger.custodian.label_checks import check_labels
+from p2pledger.custodian.people.checks import check_people
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.custodian.release_checks import check_release
 from p2pledger.custodian.restore_losses import check_restore
@@ -30,6 +31,7 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_records,
     check_labels,
     check_restore,
+    check_people,
     check_release,
     check_addresses,
     check_log_copies,

@@ -17,6 +17,7 @@ from p2pledger.client.time_display import moment
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.daemon import accepted_as_lost, committed_batches, own_store
 from p2pledger.custodian.home_state import home_state
+from p2pledger.custodian.people.staff_records import Enrolled
 from p2pledger.custodian.restore_comparison import (
     RESTORES,
     Restore,
@@ -30,7 +31,6 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodia
 from p2pledger.custodian.service.enrolment_hold import missing_patients
 from p2pledger.custodian.service.patient_index import NAMES
 from p2pledger.custodian.service.staff import TABLE as STAFF
-from p2pledger.custodian.service.staff import Enrolled
 from p2pledger.custodian.service.staff_file import read_staff_file
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block

@@ -33,7 +33,6 @@ from p2pledger.gateway.wiring import (
     RunningGateway,
     open_custodian_client,
     open_gateway,
-    upstream_patients,
 )
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
@@ -156,7 +155,8 @@ async def staff_report(setup: GatewaySetup) -> StaffReport | None:
 
 async def may_miss_merges(setup: GatewaySetup) -> bool:
     """Return whether the upstream server cannot say which Patients have changed. Other checks report its failures."""
-    async with upstream_patients(setup) as patients:
+    async with setup.http_client() as http, setup.upstream(http) as upstream, open_custodian_client(setup) as custodian:
+        patients = setup.patients(upstream, custodian)
         with trio.move_on_after(setup.config.limits.check_s), suppress(RequestError):
             changes = None if patients is None else ChangedLinks(patients.upstream, setup.open_store(), 0, setup.now_s)
             return changes is not None and not await changes.is_offered()
@@ -186,6 +186,7 @@ async def check_running(setup: GatewaySetup, running: RunningGateway) -> dict[st
             for one in setup.remotes
         }
         others[STAFF_CHECK] = custodian.check_staff_list
+        others["naming (tokens, overlay.people)"] = setup.naming(running.upstream, custodian).check
         links, nothing = custodian.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
         others |= _redundancy_checks(setup, running)
         for one in setup.custodians:

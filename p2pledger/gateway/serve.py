@@ -62,6 +62,8 @@ async def _serve(
     port = public_port(setup.folder, config)
     async with open_gateway(setup) as running, service.tasks() as nursery:
         running.registry.register(service.runner.jobs)
+        if running.directory.naming is not None:
+            await nursery.start(running.directory.naming.confirm)
         if not setup.worker:
             await nursery.start(_run_folder_jobs, setup, running)
         if running.store.is_shared:  # A file cannot speak for the gateways on other machines, so lanes stay random.

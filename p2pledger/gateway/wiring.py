@@ -63,6 +63,7 @@ from p2pledger.gateway.people.cached_directory import CachingCustodianClient
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.people.naming import GatewayNaming
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import REMOTE, VAULT
@@ -96,6 +97,7 @@ from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.store.store import Store
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.naming_wire import CheckNaming, SignIn
 from p2pledger.wallet.consents import ConsentCard
 
 _OTHERS_SHARE = 0.7
@@ -198,6 +200,13 @@ class GatewaySetup:
         if self.config.mode != "overlay" or overlay is None or upstream is None or not overlay.enrol:
             return None
         return UpstreamPatients(upstream, custodian, self.people, min(limits.decision_s, limits.request_s / 3))
+
+    def naming(self, upstream: Upstream | None, custodian: CustodianClient) -> GatewayNaming:
+        """Return what compares the settings that name people with the custodian's record."""
+        sign_in = SignIn(self.config.tokens.issuer, self.config.tokens.subject_claim)
+        settings = CheckNaming(sign_in, self.people, self.urls.upstream if self.config.mode == "overlay" else None)
+        patients = None if upstream is None else UpstreamPatients(upstream, custodian, self.people, 0)
+        return GatewayNaming(custodian, settings, patients)
 
     def staff_keys(self) -> StaffKeys:
         """Load the secret from which the staff's keys are derived. Raise ConfigError."""
@@ -306,11 +315,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         await nursery.start(stores.watch_always)
         links = setup.vault_links(nursery)
         custodian = CachingCustodianClient(links, setup.custodian_address, setup.card.organisation)
-        handles = CompartmentHandles(
-            custodian.organisation, custodian.handles, upstream, lambda: ledger.epochs.can(RecordSupersede)
-        )
-        enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
-        directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
+        directory = _directory(setup, store, custodian, ledger, upstream)
         tried, details = trio.Event(), DetailQueue(stores, custodian)
         decisions, sessions, leases = _access_parts(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal, stores)
@@ -357,6 +362,17 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             *running, patient, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy
         )
         nursery.cancel_scope.cancel()
+
+
+def _directory(
+    setup: GatewaySetup, store: Store, custodian: CustodianClient, ledger: LedgerClient, upstream: Upstream | None
+) -> MemberDirectory:
+    handles = CompartmentHandles(
+        custodian.organisation, custodian.handles, upstream, lambda: ledger.epochs.can(RecordSupersede)
+    )
+    enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
+    keys, naming = setup.staff_keys(), setup.naming(upstream, custodian)
+    return MemberDirectory(custodian, setup.card.account, ledger, keys, handles, setup.people, enrolment, naming)
 
 
 def _hints(setup: GatewaySetup, store: Store, nursery: trio.Nursery) -> Hints:
@@ -520,7 +536,15 @@ async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatien
         setup.upstream(http) as upstream,
         open_custodian_client(setup) as custodian,
     ):
+        await setup.naming(upstream, custodian).require()
         yield setup.patients(upstream, custodian)
+
+
+async def staff_key_names(setup: GatewaySetup, subject: str) -> tuple[str, str]:
+    """Return the names from which the gateway derives a person's keys. Raises like the custodian client."""
+    async with setup.http_client() as http, setup.upstream(http) as upstream, open_custodian_client(setup) as custodian:
+        found = await setup.naming(upstream, custodian).key_names(subject)
+    return found.issuer, found.subject
 
 
 async def store_consent_cards(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:

@@ -23,6 +23,11 @@ SOURCES_TARGET = "$sources"
 
 Ours is among them if it serves our vault. Gateways of release 0.3.0 answer with status 400.
 """
+ENROL_TARGET = "$enrol?"
+"""Followed by a percent-encoded `SYSTEM|VALUE` or value, it enrols the upstream server's patients who have that number.
+
+The reply says nothing about them. Gateways of release 0.4.0 answer with status 400.
+"""
 VERIFIED_CALLER = "p2pledger.caller"
 """The key under which the ASGI scope holds a caller who authenticated with a signature instead of a token."""
 VERIFIED_COSIGNER = "p2pledger.cosigner"
@@ -31,7 +36,8 @@ Target = Annotated[
     str,
     Meta(
         max_length=32_768,
-        pattern=r"^(\$people|\$reader|\$sources|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
+        pattern=r"^(\$people|\$reader|\$sources|\$enrol\?[!-~]+"
+        r"|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
     ),
 ]
 """A read or a search, relative to the gateway's base URL."""

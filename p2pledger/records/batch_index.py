@@ -118,6 +118,11 @@ class BatchIndex:
         with self._reading() as rows:
             return rows.batches_of(owner)
 
+    def entered_for(self, pid: bytes) -> list[bytes]:
+        """Like `batches_of`, but without catching up with the store, so that a writer never has to list it."""
+        with self._reading() as rows:
+            return rows.batches_of(owner_of(pid))
+
     def add(self, pids: Mapping[bytes, bytes]) -> None:
         """Enter batches, given the patient of each, before their manifests are stored.
 

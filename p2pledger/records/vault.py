@@ -4,6 +4,7 @@ A batch's manifest is written last, so a batch is either complete or absent. Not
 or the patient's box key. All calls block, so run them in a thread.
 """
 
+import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +25,8 @@ from p2pledger.records.manifest import (
     open_manifest,
     open_record,
 )
+from p2pledger.records.number_rows import IN_VAULT, ListedNumbers, NumberRows
+from p2pledger.records.version_history import last_versions
 from p2pledger.records.withheld import Withheld, WithheldFile
 from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
@@ -86,22 +89,46 @@ class Vault:
         if self.has_batch(batch_id):
             raise Rejected(Code.E_DUP, f"batch {batch_id.hex()} is in the vault already")
         self.store.put_all(objects, lambda done: progress(done, len(objects)))
+        opened = None
         with suppress(InvalidInput):  # It is not encrypted to us, so it is in none of our charts.
-            self.index.add({batch_id: open_manifest(manifest, batch_id, self._reader).pid})
+            opened = open_manifest(manifest, batch_id, self._reader)
+            self.index.add({batch_id: opened.pid})
         self.store.put(batch_id, manifest)
+        if opened is not None:
+            self.index_numbers(opened)
+
+    def index_numbers(self, changed: Manifest) -> None:
+        """Update a patient's listed numbers, if this batch has a Patient resource or had one. Raises StoreError."""
+        if self._settings is None or self._settings.tables is None or not any(map(_is_patient, changed.entries)):
+            return
+        with suppress(Rejected):  # `vault audit` reports a damaged batch.
+            chart = self._manifests(changed.pid, self.index.entered_for(changed.pid))
+            current = (one for one in last_versions(chart) if _is_patient(one[1]))
+            listed = [ListedNumbers.in_vault(json.loads(self.open_entry(*one))) for one in current]
+            with self.index.tables.transaction() as rows:
+                NumberRows(rows).replace(changed.pid, IN_VAULT, listed)
 
     def erase_entries(self, manifest: Manifest, indices: Collection[int], sealed_rest: bytes) -> None:
         """Replace a manifest with one that lacks these entries. Raises StoreError.
 
         The index of ids comes first, because only the old manifest says which of its rows lead to the patient.
         """
+        erased = [one for one in manifest.entries if one.index in indices]
         with self.index.tables.transaction() as rows:
-            IdRows(rows).disown([one for one in manifest.entries if one.index in indices])
+            IdRows(rows).disown(erased)
+            if any(map(_is_patient, erased)):
+                NumberRows(rows).replace(manifest.pid, IN_VAULT, ())
         self.store.replace(manifest.batch_id, sealed_rest)
+        self.index_numbers(manifest)
 
     def drop_batch(self, batch_id: bytes) -> None:
         """Delete a batch's manifest, which makes the batch absent from the vault."""
+        dropped = None
+        with suppress(Rejected):
+            dropped = self.manifest(batch_id)
         self.store.delete(batch_id)
+        if dropped is not None:
+            self.index_numbers(dropped)
 
     def listed(self) -> "Vault":
         """Return a vault on the same store that looks up many patients quickly, even without `notes`."""
@@ -128,9 +155,10 @@ class Vault:
 
         Raises like `manifest`, StoreError if the index is out of reach, or Unavailable while a service builds it.
         """
-        for batch_id in self.index.batches_of(pid):
-            if batch_id in known:
-                continue
+        yield from self._manifests(pid, [one for one in self.index.batches_of(pid) if one not in known])
+
+    def _manifests(self, pid: bytes, batches: Sequence[bytes]) -> Iterator[Manifest]:
+        for batch_id in batches:
             try:
                 manifest = self.manifest(batch_id)
             except Rejected as error:
@@ -258,6 +286,10 @@ class Vault:
             raise CorruptObject(error.name, error.found, f"{what}: {error.detail}") from error
         except Rejected as error:
             raise Rejected(error.code, f"{what}: {error.detail}") from error
+
+
+def _is_patient(entry: ManifestEntry) -> bool:
+    return entry.resource_type == "Patient"
 
 
 def names_of(entry: ManifestEntry) -> tuple[bytes, ...]:

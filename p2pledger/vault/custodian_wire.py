@@ -26,6 +26,7 @@ from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.discovery_wire import DiscoveryReply, DiscoveryRequest
 from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
+from p2pledger.vault.naming_wire import NamingAnswer, NamingRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
 from p2pledger.vault.proxy_wire import ProxyReply, ProxyRequest, WitnessRequest
@@ -437,6 +438,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | ListIdentifiers
     | CheckStaffList
     | StaffRequest
+    | NamingRequest
     | FindStaff
     | ProposeUpstreamConsent
     | KeepDetails
@@ -703,6 +705,7 @@ CustodianReply: TypeAlias = (
     | TakenReply
     | EnrolledReply
     | StaffReply
+    | NamingAnswer
     | CosignedReply
     | NodeReply
     | HandlesReply

@@ -50,3 +50,31 @@ def test_a_clerk_tells_two_people_apart_and_merges_a_duplicate(hospital, staff):
     with tables.reading() as rows:
         assert [MergeRows(rows).group(pid) for pid in pids[::2]] == [[], [pids[3]]]
         assert ReviewRows(rows).find(*pids[:2]).document == sha256(b"signed")
+
+
+def test_a_clerk_chooses_among_the_patients_who_have_a_number(hospital, staff):  # noqa: F811
+    stage = hospital.world.stage
+    records = (
+        PatientRecord([(MRN, "7001")], Demographics("Ott, Ann", "1980-03-15"), frozenset({MRN})),
+        PatientRecord(
+            [(MRN, "7002"), (NATIONAL, "7001"), ("urn:lab", "7003")],
+            Demographics("Aydın, Deniz", "1962-11-30"),
+            frozenset({MRN}),
+        ),
+    )
+    with tables_of(stage, A).transaction() as rows:
+        for record in records:
+            Admissions(EnrolmentRows(rows, stage.organisations[A].custodian)).admit(record)
+    clerk = staff("desk")
+    clerk.page.get_by_label("Patient's number").fill("7001")
+    clerk.press("Find")
+    clerk.can_use("Several patients have this number")
+    clerk.page.get_by_role("region", name="Ann Ott").get_by_role("button").click()
+    clerk.can_use("Has not joined yet")
+    expect(clerk.page.get_by_role("heading", name="Ann Ott")).to_be_visible()
+    clerk.press("Next patient")
+    clerk.page.get_by_label("Patient's number").fill("7003")
+    clerk.press("Find")
+    clerk.can_use("7003 is another of this patient's numbers")
+    clerk.press("New patient with the number 7003")
+    clerk.can_use("No record has this number")

@@ -1,7 +1,6 @@
 """The options that all `p2pledger patient` commands share: which patient, and which clerk."""
 
 import functools
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -55,18 +54,38 @@ class DeskOptions:
         return self.connection.ask(wallet.account, opened)
 
     def patient(self, text: str) -> NamedPatient:
-        """Look up `Patient/ID`, `SYSTEM|VALUE` or a pid. Raise InvalidInput if there is no such patient."""
-        system, bar, value = text.rpartition("|")
-        if text.startswith("Patient/") and not bar:
+        """Look up `Patient/ID`, `SYSTEM|VALUE`, a number or a pid. Raise InvalidInput unless one patient has it."""
+        from p2pledger.custodian.people.directory import TypedNumber
+
+        number = TypedNumber.parse(text)
+        if text.startswith("Patient/") and number.system is None:
             return self._upstream_patient(text.removeprefix("Patient/"))
-        if not bar and not re.fullmatch(r"[0-9a-fA-F]{32}", text):
-            raise InvalidInput(f"patient {text!r} must be Patient/ID, SYSTEM|VALUE, or a pid of 32 hexadecimal digits")
-        pid = self.run(lambda desk: desk.find((system, value) if bar else bytes.fromhex(text)))
+        pid = self.run(lambda desk: desk.find(number))
+        if self.gateway is not None and number.pid is None and (pid is None or number.system is None):
+            self._enrol_by_number(number.system, number.value)
+            pid = self.run(lambda desk: desk.find(number))
         if pid is None:
             raise InvalidInput(
                 f"{text!r} is not enrolled at this organisation. Check the spelling, or give Patient/ID and --gateway"
             )
         return NamedPatient(pid, {})
+
+    def _enrol_by_number(self, system: str | None, value: str) -> None:
+        """Enrol the FHIR server's patients who have a number, in case the gateway has not seen them yet."""
+        import trio
+
+        from p2pledger.gateway.wiring import upstream_patients
+        from p2pledger.http.errors import RequestError
+
+        async def look(setup: "GatewaySetup") -> None:
+            async with upstream_patients(setup) as patients:
+                if patients is not None:
+                    await patients.enrol_by_number(system, value)
+
+        try:
+            trio.run(look, self._setup("a number"))
+        except RequestError as ended:
+            raise Unavailable(f"cannot search the FHIR server: {ended.reason or ended.fault.text}") from ended
 
     def identifier(self, text: str) -> tuple[str, str]:
         """Parse `Patient/ID` or `SYSTEM|VALUE`, without looking it up. Raises InvalidInput."""
@@ -146,10 +165,12 @@ class DeskOptions:
 
     def _listed_clerk(self, subject: str) -> "PersonKeys":
         """Return the keys that the gateway uses for somebody on the staff list, registering them if necessary."""
-        from p2pledger.gateway.wiring import open_custodian_client
+        import trio
+
+        from p2pledger.gateway.wiring import open_custodian_client, staff_key_names
 
         setup = self._setup("--clerk")
-        keys, named = setup.staff_keys(), (setup.config.tokens.issuer, subject)
+        keys, named = setup.staff_keys(), trio.run(staff_key_names, setup, subject)
         persona = keys.of(*named)
 
         async def register(desk: "PatientDesk") -> None:

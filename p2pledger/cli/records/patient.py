@@ -39,7 +39,7 @@ def patient() -> None:
     """Record paper forms, issue claim codes and merge duplicates for patients without a wallet.
 
     Run these commands with the organisation's home. PATIENT is Patient/ID on the FHIR server (with --gateway), an
-    identifier as SYSTEM|VALUE, or a pid.
+    identifier as SYSTEM|VALUE, a number that only one patient has, or a pid.
     """
 
 
@@ -47,23 +47,30 @@ def patient() -> None:
 @_PATIENT
 @with_desk
 def show(options: DeskOptions, who: str) -> None:
-    """Show a patient's pid, whether the record is claimed, its merges and its paper forms.
+    """Show a patient's pid and name, whether the record is claimed, its merges and its paper forms.
 
     \b
     Example:
       p2pledger patient show Patient/123 --gateway gw
     """
-    from p2pledger.client.patients import patient_status
+    import trio
 
-    pid = options.patient(who).pid
+    from p2pledger.cli.records.vault import home_vault
+    from p2pledger.client.patients import patient_status
+    from p2pledger.custodian.people.directory import PatientDirectory
+
+    pid, vault = options.patient(who).pid, home_vault(options.connection, options.connection.home())
 
     async def work(desk: "PatientDesk") -> dict[str, object]:
         status = await patient_status(desk.ledger, pid)
         forms = [one for one in await desk.ledger.consents(pid) if one.terms.consent_id in status.paper]
         merged = [one.pid for one in status.merged]
         decision = await desk.registry.decision_about(pid)
+        label = await trio.to_thread.run_sync(PatientDirectory(desk.tables, desk.custodian).label, pid, vault)
         return {
             "pid": pid,
+            "name": label.name or "",
+            "born": label.born or "",
             "state": await desk.state_of(pid),
             "claim code issued": status.code_key is not None,
             "merged with": merged,

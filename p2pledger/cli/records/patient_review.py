@@ -26,8 +26,16 @@ def review(options: DeskOptions) -> None:
 
     If they are one person, run 'patient merge'. Otherwise run 'patient distinct'.
     """
+    from p2pledger.cli.records.vault import home_vault
+    from p2pledger.custodian.people.survey import survey
     from p2pledger.custodian.service.review_desk import ReviewDesk
+    from p2pledger.store.errors import LockBusy
 
+    vault = home_vault(options.connection, options.connection.home())
+    try:
+        options.run(lambda desk: survey(desk.tables, desk.custodian, vault, _report_progress))
+    except LockBusy:
+        say("warning: the vault service is still checking the patients of an earlier release, so this list may grow")
     found = options.run(lambda desk: ReviewDesk(desk).open_reviews())
     rows = [
         {
@@ -43,6 +51,10 @@ def review(options: DeskOptions) -> None:
         rows, ["pair", "name", "born", "numbers", "pid", "reason", "shares restrictions"]
     )
     say(f"{counted(len(found), 'pair waits', 'pairs wait')} for a decision")
+
+
+def _report_progress(done: int) -> None:
+    say(f"checking the patients of an earlier release: {done:,} rows so far")
 
 
 @click.command("distinct")

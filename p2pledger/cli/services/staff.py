@@ -71,7 +71,7 @@ def staff() -> None:
     "--people",
     default="",
     metavar="SYSTEM",
-    help="The identifier system of patient numbers, as in 'identity import-identifiers'.",
+    help="The system of the patient numbers to show. A number that is typed is looked up in every system.",
 )
 @click.option(
     "--names",

@@ -45,6 +45,7 @@ class Admissions:
         self._update_identifiers(pid, record)
         patients.details.withdraw(pid, record.withdrawn_details if record.is_correction else frozenset())
         patients.update_details(pid, record.person)
+        patients.twins.check_numbers(pid, record.identifiers)
         return pid
 
     def report_death(self, record: PatientRecord, evidence: bytes, day: str) -> Bytes16:
@@ -113,10 +114,11 @@ class Admissions:
 
     def _by_number(self, record: PatientRecord) -> Bytes16 | None:
         patients = self.patients
-        if (pid := patients.own(record.numbers[0])) is not None:
+        if (pid := patients.own(record.numbers[0]) or patients.holder_under_other_name(record.numbers[:1])) is not None:
             return pid
         holders = filter(None, map(patients.own, record.identifiers))
-        return next((one for one in holders if patients.is_record_of(one, record.identifiers, record.person)), None)
+        pid = next((one for one in holders if patients.is_record_of(one, record.identifiers, record.person)), None)
+        return pid or patients.listed_holder(record.numbers[0], record.person)
 
     def _without_number(self, record: PatientRecord) -> Bytes16 | None:
         patients = self.patients

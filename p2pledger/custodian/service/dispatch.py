@@ -9,6 +9,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
+from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_discovery import ChartDiscovery
 from p2pledger.custodian.service.chart_lists import ChartLists
@@ -119,6 +120,7 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
+from p2pledger.vault.naming_wire import CheckNaming, KeyNames, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
     CheckCard,
@@ -240,8 +242,8 @@ class CustodianDispatcher:
         is_for_readers = isinstance(request, _Listing | ListCosigned | CheckCard | KeepSlip | KeepStaffNames)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, request)
-        if isinstance(request, StaffRequest):
-            return await self.staff.answer(request)
+        if isinstance(request, StaffRequest | NamingRequest):
+            return await self._handle_naming(caller, request)
         if isinstance(request, PrivacyRequest):
             return await self._privacy.answer(request)
         if isinstance(request, PortalRequest | EffectsRequest):
@@ -302,6 +304,18 @@ class CustodianDispatcher:
             case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
                 return await self._handle_proposal(request)
         assert_never(request)
+
+    async def _handle_naming(self, caller: Caller, request: StaffRequest | NamingRequest) -> Answer:
+        if isinstance(request, StaffRequest):
+            return await self.staff.answer(request)
+        tables, service = self.staff.tables, gateway_name(caller.gateway or caller.key)
+        if isinstance(request, CheckNaming):
+            return await trio.to_thread.run_sync(check_gateway, tables, service, request)
+        try:
+            recorded = await trio.to_thread.run_sync(require_sign_in, tables, service, request.sign_in)
+        except NamingChanged as error:
+            raise Rejected(Code.E_ROLE, str(error)) from error
+        return KeyNames(recorded.key_issuer, await self.staff.original_name(request.subject))
 
     async def _handle_discovery(self, caller: Caller, request: DiscoveryRequest) -> Answer:
         if caller.gateway is None or isinstance(request, KeepEmergencyNote):

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_status
+from p2pledger.custodian.people.naming import NamingChanged, require_server
+from p2pledger.custodian.people.survey import list_systems_once
 from p2pledger.custodian.service.admissions import Admissions
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld
@@ -24,7 +26,7 @@ from p2pledger.custodian.service.patient_details import PatientRecord
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.moved import names_of
-from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, StoreError, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, StoreError, Unavailable
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry
 from p2pledger.wallet.keyring import Custodian
@@ -103,7 +105,7 @@ class PatientRegistry:
 
         found = await self.read(unchanged)  # Most requests change nothing, and need not wait for the write lock.
         if found is None:
-            found = await self.change(lambda patients: patients.enrol(system, entries))
+            found = await self._change_at(system, lambda patients: patients.enrol(system, entries))
             pids = [one.pid for one in found if one.pid is not None]
             await self._try_sending([one.pid for one in found if one.pid and one.is_waiting], pids, wait_s)
         else:
@@ -114,6 +116,19 @@ class PatientRegistry:
         if found:  # A gateway searches the merged records of the first entry only.
             found[0] = replace(found[0], merged=await self._still_merged(system, found[0]))
         return found
+
+    async def _change_at(self, system: str, work: Callable[[EnrolmentRows], T]) -> T:
+        """Change the patients of a FHIR server. Raises Rejected(E_STATE) if that would enrol known patients again."""
+
+        def checked(patients: EnrolmentRows) -> T:
+            require_server(patients.rows, system)
+            return work(patients)
+
+        await trio.to_thread.run_sync(list_systems_once, self._tables)
+        try:
+            return await self.change(checked)
+        except NamingChanged as error:
+            raise Rejected(Code.E_STATE, str(error)) from error
 
     async def _still_merged(self, system: str, patient: EnrolledPatient) -> tuple[str, ...]:
         """Return the FHIR ids of a patient's other records, without those that she has separated with her own key."""
@@ -170,7 +185,7 @@ class PatientRegistry:
 
     async def enrol_in_emergency(self, system: str, entry: PatientEntry, wait_s: float) -> EnrolledPatient:
         """Return the identity under which an emergency access to a patient is logged, even while enrolment is held."""
-        found = await self.change(lambda patients: patients.enrol_in_emergency(system, entry))
+        found = await self._change_at(system, lambda patients: patients.enrol_in_emergency(system, entry))
         pids = [] if found.pid is None else [found.pid]
         await self._try_sending(await self.waiting(pids), [], wait_s)
         return replace(found, is_waiting=bool(await self.waiting(pids)))

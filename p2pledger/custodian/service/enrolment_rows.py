@@ -5,11 +5,13 @@ So no identifier or link that somebody writes into a Patient resource can put a 
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import count, islice
 
+from p2pledger.custodian.people.twins import TwinRows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.service.enrolment_hold import CONFIRMED, HELD, HoldRows
 from p2pledger.custodian.service.patient_deaths import DeathRows
@@ -20,6 +22,7 @@ from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.records.number_rows import BY_PATIENT, ListedNumbers, NumberRows
 from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry, detailed_entry
 from p2pledger.wallet.keyring import Custodian
 
@@ -48,11 +51,16 @@ class _Copied(Record, frozen=True):
 
 def fhir_systems(tables: Tables) -> set[str]:
     """Return the identifier systems under which gateways have filed patients. Blocks, and raises StoreError."""
-    rows = (decode(tuple[_Copied, ...], data, ROW_BYTES_MAX) for _, data in tables.all(COPIED))
-    return {one.source[0] for row in rows for one in row}
+    return {system for system, _ in fhir_ids(tables)}
 
 
-@dataclass(frozen=True, slots=True)
+def fhir_ids(stored: Tables | Rows) -> Iterator[Identifier]:
+    """Yield the FHIR ids that gateways have enrolled, in an order that has nothing to do with them."""
+    rows = (decode(tuple[_Copied, ...], data, ROW_BYTES_MAX) for _, data in stored.all(COPIED))
+    return (one.source for row in rows for one in row)
+
+
+@dataclass(frozen=True)
 class EnrolmentRows:
     """The organisation's patients, inside one database transaction."""
 
@@ -82,6 +90,10 @@ class EnrolmentRows:
     @property
     def deaths(self) -> DeathRows:
         return DeathRows(self.rows, self.custodian)
+
+    @cached_property
+    def twins(self) -> TwinRows:
+        return TwinRows(self)
 
     def is_waiting(self, pid: bytes) -> bool:
         """Return whether the chain has yet to confirm a patient's enrolment."""
@@ -127,6 +139,7 @@ class EnrolmentRows:
         return not (
             added
             or dropped
+            or self._changed_listing(person.pid, system, entry) is not None
             or self._changed_links(person.pid, system, entry)
             or any(self.reviews.is_news(one, inherits=inherits) for one, inherits in self._doubts(person.pid, entry))
             or not self.details.are_current(person.pid, _person_in(entry))
@@ -155,6 +168,14 @@ class EnrolmentRows:
         self.details.read_ahead(people)
         self.merges.with_duplicates([*people])
         self.rows.get_many(COPIED, people)
+        self.read_values_ahead(value for one in entries for _, value in (("", one.id), *one.identifiers))
+
+    def read_values_ahead(self, values: Iterable[str]) -> None:
+        """Fetch what the check for twins reads about these numbers, for later calls in the same transaction."""
+        wanted = [*values]
+        if self._has_listed:
+            NumberRows(self.rows).read_ahead(wanted)
+        self.index.read_ahead(((system, value) for system in self.twins.typed_systems for value in wanted), ())
 
     def describe(self, system: str, entry: PatientEntry, problem: str = "", *, is_new: bool = False) -> EnrolledPatient:
         """Describe a patient whom `enrol` has seen."""
@@ -196,7 +217,28 @@ class EnrolmentRows:
                 continue
             if self.is_record_of(pid, entry.identifiers, Demographics()):
                 return pid
-        return None
+        pid = self.holder_under_other_name(entry.identifiers)
+        if pid is not None and self.index.name(system, pid) is None and not self.is_from_fhir_server(pid):
+            return pid
+        return self._known_by_record_number(system, entry)
+
+    def _known_by_record_number(self, system: str, entry: PatientEntry) -> Bytes16 | None:
+        """Return the patient who has this record number in the vault, or on a server that shares such numbers."""
+        naming, person = self.twins.naming, _person_in(entry)
+        shared = {one.record_numbers for one in naming.servers}
+        if shared <= {None} and not self._has_listed:
+            return None
+        numbered = shared | self.details.record_systems()
+        number = next((one for one in entry.identifiers if one[0].removesuffix("/") in numbered), None)
+        if number is None or is_placeholder(number[1], is_record_number=True):
+            return None
+        pid = self.own(number)
+        if pid is None:
+            pid = self.listed_holder(number, person)
+        elif number[0].removesuffix("/") not in shared or self.reviews.is_shared(number, pid):
+            return None
+        is_free = pid is not None and self.index.name(system, pid) is None
+        return pid if pid is not None and is_free and not self.details.of(pid).is_somebody_else(person) else None
 
     def _follow(self, system: str, entry: PatientEntry) -> str:
         """Bring the index and the merges up to date with a Patient resource. Return a problem, or an empty string."""
@@ -211,9 +253,16 @@ class EnrolmentRows:
             kept = [one for one in before.identifiers if one not in dropped]
             self._store_copied(pid, _Copied(before.source, (*kept, *added)))
         problems = [self._store_link(pair) for pair in self._changed_links(pid, system, entry)]
-        for review, inherits in self._doubts(pid, entry):
+        doubts = [*self._doubts(pid, entry)]
+        for review, inherits in doubts:
             self.reviews.add(review, inherits=inherits)
         self.update_details(pid, _person_in(entry))
+        if (listing := self._changed_listing(pid, system, entry)) is not None:
+            NumberRows(self.rows).replace(pid, system, [listing])
+            self.__dict__.pop("_has_listed", None)
+        for review, _ in doubts:
+            self.twins.check_review(review)
+        self.twins.check_numbers(pid, [*entry.identifiers, (system, entry.id)])
         return next(filter(None, problems), "")
 
     def _store_link(self, pair: Duplicate) -> str:
@@ -277,6 +326,16 @@ class EnrolmentRows:
         added = [one for one in entry.identifiers if one not in copied.identifiers and self.index.find(one) is None]
         return added, [one for one in copied.identifiers if one not in entry.identifiers]
 
+    def _changed_listing(self, pid: bytes, system: str, entry: PatientEntry) -> ListedNumbers | None:
+        """Return the numbers of a Patient whose id was imported, unless they are stored as they are."""
+        if (
+            any(one.source == (system, entry.id) for one in self._copied(pid))
+            or self.index.name(system, pid) != entry.id
+        ):
+            return None
+        stored = next((one.identifiers for one in NumberRows(self.rows).of(pid) if one.source == system), ())
+        return None if stored == entry.identifiers else ListedNumbers(system, entry.identifiers, "")
+
     def _changed_links(self, pid: bytes, system: str, entry: PatientEntry) -> list[Duplicate]:
         targets = {self.own((system, one)) for one in (*entry.replaces, *entry.replaced_by)}
         named = self._linked_holders(pid, entry)
@@ -286,6 +345,10 @@ class EnrolmentRows:
     def _is_ambiguous(self, identifier: Identifier, holder: bytes, pid: bytes) -> bool:
         """Return whether a third record lists the identifier by which one record links to another."""
         return not {*self.reviews.sharers(identifier)} <= {pid, holder, *self.merges.group(holder)}
+
+    def is_from_fhir_server(self, pid: bytes) -> bool:
+        """Return whether a gateway has enrolled or recognised this patient."""
+        return bool(self._copied(pid))
 
     def copied_identifiers(self, pid: bytes) -> set[Identifier]:
         """Return the identifiers that a patient has only because a Patient resource lists them."""
@@ -369,7 +432,65 @@ class EnrolmentRows:
             MergeRows(self.rows).decide(pid, provisional, is_merged=True)
             self.rows.delete(PROVISIONAL, [provisional])
 
+    # Finding a patient by a number
+
+    def all_numbers(self, pid: bytes) -> list[Identifier]:
+        """Return a patient's identifiers, and then the numbers that only her Patient resources list."""
+        return [*self.index.identifiers(pid), *self.listed_numbers(pid)]
+
+    def listed_numbers(self, pid: bytes) -> list[Identifier]:
+        """Return the numbers in a patient's Patient resources (`records/number_rows.py`)."""
+        return [name for one in NumberRows(self.rows).of(pid) for name in one.identifiers] if self._has_listed else []
+
+    def holders_of_value(self, value: str, system: str | None = None) -> list[tuple[Identifier, bytes]]:
+        """Return our patients who have this value in one system, or in any. Systems have no trailing slash here."""
+        entered, found = self.index.with_value(value, system), list[tuple[Identifier, bytes]]()
+        for name, person in (one for one in entered if one[1].custodian == self.custodian.organisation):
+            found.append((name, person.pid))
+            for spelling in () if name[0] in self.details.record_systems() else (name, (f"{name[0]}/", value)):
+                if self.reviews.is_shared(spelling, person.pid):
+                    found += [(name, one) for one in self.reviews.sharers(spelling)]
+        listed = (((one, value), pid) for one, pid in NumberRows(self.rows).holders(value) if system in (None, one))
+        return [*dict.fromkeys(found), *(one for one in listed if one[0] not in dict(entered))]
+
+    def holder_under_other_name(self, identifiers: Iterable[Identifier]) -> Bytes16 | None:
+        """Return the patient who has one of these record numbers under an earlier or later name of its system."""
+        for system, value in identifiers:
+            names = self.twins.naming.other_names(system)
+            if names and not self.details.record_systems().isdisjoint((system.removesuffix("/"), *names)):
+                return next(filter(None, (self.own((name, value)) for name in names)), None)
+        return None
+
+    def listed_holders(self, identifier: Identifier) -> list[bytes]:
+        """Return the patients whose Patient resources list a number (`records/number_rows.py`)."""
+        found = NumberRows(self.rows).holders(identifier[1]) if self._has_listed else ()
+        return [pid for system, pid in found if system == identifier[0].removesuffix("/")]
+
+    def listed_holder(self, number: Identifier, person: Demographics) -> Bytes16 | None:
+        """Return the only patient whose Patient resource lists this record number, unless her details differ."""
+        holders = self.listed_holders(number)
+        if len(holders) != 1 or self.index.name(number[0], holders[0]) is not None:
+            return None
+        return Bytes16(holders[0]) if self.may_be_born(holders[0], person.born) else None
+
+    def may_be_born(self, pid: bytes, born: str) -> bool:
+        """Return whether a date of birth agrees with those on file, as far as both are known."""
+        dates = (self.details.of(pid).born, *(one.born for one in NumberRows(self.rows).of(pid)))
+        return all(one.startswith(born) or born.startswith(one) for one in dates)
+
+    @cached_property
+    def _has_listed(self) -> bool:
+        return self.rows.has_any(BY_PATIENT)
+
     # Identities and their identifiers
+
+    def add_synonym(self, old: Identifier, new: Identifier) -> None:
+        """Give a number's holder the same number under another system's name. If somebody has that, they are twins."""
+        person, other = self.index.find(old), self.index.find(new)
+        if person is not None and other is None:
+            self.index.enter({new: person})
+        elif (pid := self.own(old)) and (holder := self.own(new)):
+            self.twins.add(holder, pid, new)
 
     def is_record_of(self, pid: bytes, identifiers: Sequence[Identifier], person: Demographics) -> bool:
         """Return whether a record that is new here is this identity's: it has its record number, and no other."""
@@ -394,7 +515,8 @@ class EnrolmentRows:
     def update_details(self, pid: Bytes16, person: Demographics) -> None:
         """Store a patient's name and birth, and open a review if another patient has the same."""
         if (other := self.details.update(pid, person)) is not None:
-            self.reviews.add(Review(pid, Bytes16(other), "same name and birth"))
+            self.reviews.add(review := Review(pid, Bytes16(other), "same name and birth"))
+            self.twins.check_review(review)
 
     def drop(self, pid: bytes, identifiers: Sequence[Identifier]) -> None:
         """Take identifiers away from a patient, but remember whose they were."""

@@ -91,7 +91,7 @@ class RecordIntake:
             await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
-            await trio.to_thread.run_sync(self.people.enter, found.names)
+            await trio.to_thread.run_sync(self.people.enter_free, found.names)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
     async def revise(self, request: ReviseRecord) -> TakenReply:

@@ -10,6 +10,7 @@ from p2pledger.vault import custodian_wire as wire
 from p2pledger.vault.discovery_wire import FindChart, ReadEmergencyNote
 from p2pledger.vault.effects_wire import EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentRequest
+from p2pledger.vault.naming_wire import NamingRequest
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.portal_wire import CheckCard, ListReaderNotes
 from p2pledger.vault.proxy_wire import ProxyRequest
@@ -31,4 +32,4 @@ _Emergencies: TypeAlias = (
 
 def is_answered_in_outages(question: Question) -> bool:
     """Return whether a request may be answered from the copy."""
-    return isinstance(question, _Records | _Lists | _Consents | _Patients | _Staff | _Emergencies)
+    return isinstance(question, _Records | _Lists | _Consents | _Patients | _Staff | NamingRequest | _Emergencies)

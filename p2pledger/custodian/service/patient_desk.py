@@ -13,10 +13,10 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.client.time_display import moment
+from p2pledger.custodian.people.directory import PatientDirectory, TypedNumber, only_one
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.enrolment import PatientRegistry
-from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.service.patient_deaths import DEATHS
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.custodian.service.patient_merges import MergeRows
@@ -73,15 +73,17 @@ class PatientDesk:
         self.tables, self.ledger, self.custodian = tables, ledger, custodian
         self.registry = PatientRegistry(tables, lambda: ledger, custodian, wait_s=0)
 
-    async def find(self, patient: Identifier | bytes) -> bytes | None:
-        """Return the pid of one of our patients, given an identifier or a pid, or None."""
-        if isinstance(patient, tuple):
-            return await self.registry.read(lambda patients: _only_holder(patients, patient))
+    async def find(self, patient: TypedNumber | Identifier | bytes) -> bytes | None:
+        """Return the pid of one of our patients, given a number or a pid, or None. Raises SeveralPatients."""
+        if not isinstance(patient, bytes):
+            number = TypedNumber(*patient) if isinstance(patient, tuple) else patient
+            found = await trio.to_thread.run_sync(PatientDirectory(self.tables, self.custodian).find, number)
+            return only_one([one for one in found if one.is_ours]) or (number.pid and await self.find(number.pid))
         data = await self.ledger.current(state_keys.identity(patient))
         if data is None:
             return next(iter(await self.registry.waiting([patient])), None)
-        found = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
-        return patient if (found.kind, found.organisation) == ("patient", self.custodian.organisation) else None
+        identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        return patient if (identity.kind, identity.organisation) == ("patient", self.custodian.organisation) else None
 
     async def state_of(self, pid: bytes) -> str:
         """Describe in words whether a patient is enrolled, has claimed their record, or has their own wallet."""
@@ -237,15 +239,6 @@ class PatientDesk:
                 await sender.send_merges_of(pids)
         except Unavailable as error:
             raise Unavailable(f"{error}. The vault service sends enrolments and merges later by itself") from error
-
-
-def _only_holder(patients: EnrolmentRows, identifier: Identifier) -> bytes | None:
-    """Refuse an identifier that several patients have given. A record number or FHIR id is never in doubt."""
-    pid = patients.own(identifier)
-    is_number = identifier[0].removesuffix("/") in patients.details.record_systems()
-    if pid is not None and not is_number and patients.reviews.is_shared(identifier, pid):
-        raise InvalidInput("several patients have given this identifier; name the patient by her record number or pid")
-    return pid
 
 
 def _limits(denial: Denial, terms: ConsentGrant) -> bool:

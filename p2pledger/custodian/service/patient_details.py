@@ -17,6 +17,9 @@ from p2pledger.vault.enrolment_wire import NAME_MAX
 
 TABLE, BY_NAME = "names and births", "patients by name and birth"
 SYSTEMS = "systems of record numbers"
+BY_FAMILY = "patients by family name and birth"
+"""The pids for each date of birth and word of a family name. An entry stays when the name changes."""
+NAMESAKES_MAX = 64
 _NO_NUMBER = re.compile(r"0*|UNK|UNKNOWN|NONE|NULL|NA")
 _FILLER = re.compile(r"(.)\1{3,}|0?123456789?0?|987654321")
 
@@ -91,6 +94,7 @@ class DetailRows:
         """Fetch what `update` reads for these patients at once, for later calls in the same transaction."""
         self.rows.get_many(TABLE, people)
         self.rows.get_many(BY_NAME, map(_key, people.values()))
+        self.rows.get_many(BY_FAMILY, (key for one in people.values() for key in _family_keys(one)))
 
     def are_current(self, pid: bytes, person: Demographics) -> bool:
         """Return whether `update` would change nothing."""
@@ -104,11 +108,37 @@ class DetailRows:
         self.rows.put(TABLE, {pid: encode(person)})
         if not person.words or len(person.born) < len("2000-01-01"):
             return None
+        self._index_name(pid, person)
         other = self.rows.get(BY_NAME, _key(person))
         if other is not None and other != pid and _key(self.of(other)) == _key(person):
             return other
         self.rows.put(BY_NAME, {_key(person): pid})
         return None
+
+    def named(self, wanted: Demographics) -> tuple[list[bytes], bool]:
+        """Return the patients who were born on this day and have all these names, and whether that is all of them."""
+        listed = [
+            self._namesakes(key) for key in _family_keys(Demographics(wanted.name.replace(",", " "), wanted.born))
+        ]
+        known = {pid: self.of(pid) for pids in listed for pid in pids}
+        found = [pid for pid, one in known.items() if one.born == wanted.born and wanted.words <= one.words]
+        return found, all(len(pids) < NAMESAKES_MAX for pids in listed)
+
+    def index_names(self, pids: Sequence[bytes]) -> None:
+        """Let `named` find patients whose details an earlier release has stored."""
+        people = {pid: self.of(pid) for pid in self.rows.get_many(TABLE, pids)}
+        self.rows.get_many(BY_FAMILY, (key for one in people.values() for key in _family_keys(one)))
+        for pid, person in people.items():
+            self._index_name(pid, person)
+
+    def _index_name(self, pid: bytes, person: Demographics) -> None:
+        for key in _family_keys(person):
+            if pid not in (pids := self._namesakes(key)):
+                self.rows.put(BY_FAMILY, {key: encode((*pids, pid)[-NAMESAKES_MAX:])})
+
+    def _namesakes(self, key: bytes) -> tuple[bytes, ...]:
+        data = self.rows.get(BY_FAMILY, key)
+        return () if data is None else decode(tuple[bytes, ...], data, ROW_BYTES_MAX)
 
     def withdraw(self, pid: bytes, fields: frozenset[str]) -> None:
         """Drop some of a patient's details."""
@@ -129,6 +159,11 @@ class DetailRows:
         bare = {one.removesuffix("/") for one in systems}
         if bare and bare != self.record_systems():
             self.rows.put(SYSTEMS, {b"": encode(tuple(sorted(bare)))})
+
+
+def _family_keys(person: Demographics) -> list[bytes]:
+    words = Demographics(person.name.partition(",")[0]).words if len(person.born) == len("2000-01-01") else ()
+    return [encode((person.born, word)) for word in sorted(words)]
 
 
 def _key(person: Demographics) -> bytes:

@@ -17,6 +17,10 @@ Identifier: TypeAlias = tuple[str, str]
 TABLE, NAMES = "people", "people by pid"
 MISSING = "patients missing after a restore"
 """A `MissingPatient` (`enrolment_hold.py`) for each pid, until an identifier is entered for her."""
+SYSTEMS = "identifier systems"
+"""A row for each system in which an identifier was ever entered, without a trailing slash."""
+SURVEY, COUNTED = "patient survey", b"counted"
+"""The counter of the rows in NAMES that need no survey (`people/survey.py`)."""
 _COLUMNS = ("system", "value", "pid")
 _ROUNDED = re.compile(r"\d([.,]\d+)?[Ee]\+\d+")
 """How a spreadsheet writes a long number, such as 1.23457E+11."""
@@ -24,6 +28,7 @@ _SPOILT = re.compile(r"\d+[.,]0+|'.*|NULL|\\N|#?N/A|NaN|None|#[A-Z/0]+[!?]", re.
 _AS_TEXT = re.compile(r'="([^"]*)"')
 """The formula with which exports keep a spreadsheet from dropping leading zeros."""
 _FOR_CUSTODIAN = ("organisation", "organization", "member")
+_IDENTIFIER: Shape[tuple[str, str]] = Shape(tuple[str, str])
 _NAMES: Shape[tuple[tuple[str, str], ...]] = Shape(tuple[tuple[str, str], ...])
 
 
@@ -57,6 +62,13 @@ class PeopleTable:
             with self.tables.transaction() as rows:
                 IndexRows(rows).enter(people)
 
+    def enter_free(self, people: Mapping[Identifier, Person]) -> None:
+        """Add those of these identifiers that nobody else has."""
+        if people:
+            with self.tables.transaction() as rows:
+                index = IndexRows(rows)
+                index.enter({name: one for name, one in people.items() if index.find(name) in (None, one)})
+
     def name(self, system: str, pid: bytes) -> str | None:
         """Return a patient's newest identifier in a system, or None."""
         with self.tables.reading() as rows:
@@ -77,6 +89,26 @@ class IndexRows:
             if row is not None:
                 return decode(Person, row, 64)
         return None
+
+    def with_value(self, value: str, system: str | None = None) -> list[tuple[Identifier, Person]]:
+        """Return the entries with this value in one system, or in all."""
+        systems = self.systems() if system is None else [system]
+        found = self.rows.get_many(TABLE, (encode((name, value)) for one in systems for name in _spellings(one)))
+        return [
+            ((identifier_in(key)[0].removesuffix("/"), value), decode(Person, row, 64)) for key, row in found.items()
+        ]
+
+    def systems(self) -> list[str]:
+        """Return the systems in use."""
+        return sorted(name.decode() for name, _ in self.rows.all(SYSTEMS))
+
+    def has_system(self, system: str) -> bool:
+        """Return whether an identifier was ever entered in a system."""
+        return self.rows.get(SYSTEMS, system.removesuffix("/").encode()) is not None
+
+    def note_systems(self, systems: Iterable[str]) -> None:
+        """Note that these systems are in use."""
+        self.rows.put(SYSTEMS, {one.removesuffix("/").encode(): b"" for one in systems if not self.has_system(one)})
 
     def read_ahead(self, identifiers: Iterable[Identifier], pids: Iterable[bytes]) -> None:
         """Fetch the rows of these identifiers and patients at once, for later calls in the same transaction."""
@@ -99,12 +131,13 @@ class IndexRows:
         self.rows.put(TABLE, {encode(name): encode(person) for name, person in people.items()})
         for pid, names in added.items():
             earlier = [one for one in self._names(pid) if one not in people]
-            self.rows.put(NAMES, {pid: encode((*earlier, *names))})
+            self._put_names(pid, (*earlier, *names))
+        self.note_systems({system for system, _ in people})
         self.rows.delete(MISSING, added)
 
     def enter_one_way(self, pid: bytes, identifier: Identifier) -> None:
         """Record whose chart a pid stands for, without letting the identifier lead to that pid."""
-        self.rows.put(NAMES, {pid: encode((identifier,))})
+        self._put_names(pid, (identifier,))
         self.rows.delete(MISSING, [pid])
 
     def has(self, pid: bytes) -> bool:
@@ -116,10 +149,24 @@ class IndexRows:
         self.rows.delete(TABLE, [encode(one) for one in self.identifiers(pid) if one in identifiers])
         self.rows.put(NAMES, {pid: encode(tuple(one for one in self._names(pid) if one not in identifiers))})
 
+    def _put_names(self, pid: bytes, names: tuple[Identifier, ...]) -> None:
+        if not self.has(pid):
+            self.rows.increment(SURVEY, COUNTED)
+        self.rows.put(NAMES, {pid: encode(names)})
+
+    def entered(self, pids: Iterable[bytes]) -> dict[bytes, tuple[Identifier, ...]]:
+        """Return all identifiers ever entered for these pids."""
+        return {pid: decode(_NAMES, row, ROW_BYTES_MAX) for pid, row in self.rows.get_many(NAMES, pids).items()}
+
     def _names(self, pid: bytes) -> list[Identifier]:
         """Return all identifiers ever entered for a pid, oldest first."""
         found = self.rows.get(NAMES, pid)
         return [] if found is None else [*decode(_NAMES, found, ROW_BYTES_MAX)]
+
+
+def identifier_in(name: bytes) -> Identifier:
+    """Decode the name of a row in TABLE."""
+    return decode(_IDENTIFIER, name, ROW_BYTES_MAX)
 
 
 def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Literal
 
 import trio
 
@@ -35,7 +36,7 @@ class OpenReview:
     """Two records for a clerk to compare."""
 
     records: tuple[ComparedRecord, ComparedRecord]
-    reason: Reason
+    reason: Reason | Literal["enrolled twice"]
     identifier: Identifier | None
     shares_restrictions: bool
 
@@ -99,8 +100,9 @@ def _described(patients: EnrolmentRows, review: Review) -> OpenReview | None:
     # The identifier table gives a shared identifier only to the record that had it first.
     shared = [review.identifier] if review.identifier and review.reason == "shared identifier" else []
     records = _compared(patients, review.other), _compared(patients, review.pid, shared)
-    return OpenReview(records, review.reason, review.identifier, is_binding)
+    is_twin = review.reason == "linked" and patients.twins.has(*pids)
+    return OpenReview(records, "enrolled twice" if is_twin else review.reason, review.identifier, is_binding)
 
 
 def _compared(patients: EnrolmentRows, pid: bytes, shared: Sequence[Identifier] = ()) -> ComparedRecord:
-    return ComparedRecord(pid, [*dict.fromkeys([*patients.index.identifiers(pid), *shared])], patients.details.of(pid))
+    return ComparedRecord(pid, [*dict.fromkeys([*patients.all_numbers(pid), *shared])], patients.details.of(pid))

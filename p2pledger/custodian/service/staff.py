@@ -1,6 +1,7 @@
 """Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -12,6 +13,9 @@ from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.people.account_rows import Account, AccountRows
+from p2pledger.custodian.people.staff_accounts import StaffAccounts
+from p2pledger.custodian.people.staff_records import STAFF, Enrolled
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.external_readers import ReaderDirectory
@@ -23,10 +27,9 @@ from p2pledger.custodian.service.staff_rows import folded_subject
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.directory import Identity, IdentityRegister, IdentityResume, IdentitySuspend
-from p2pledger.health.vocabulary import Role
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
@@ -45,7 +48,9 @@ from p2pledger.vault.staff_wire import (
 )
 from p2pledger.wallet.keyring import OrganisationWallet
 
-TABLE = "staff"
+TABLE = STAFF
+_REPLACED = "replaced staff identities"
+"""The dids that were suspended only because their owner came with other keys."""
 WAITING = "staff to be entered"
 _WAITING_KEYS = "keys of staff to be entered"
 """The subject of each deferred registration, by its account key. Only `WAITING` says whether it is still deferred."""
@@ -61,32 +66,6 @@ _CREDENTIALS_WAIT_S = 1.5
 """Gateways wait 2 s for a person's groups."""
 
 log = structlog.get_logger()
-
-
-class Enrolled(Record, frozen=True):
-    """A member of staff whom the organisation has registered."""
-
-    did: Bytes16
-    account: AccountKey
-    is_suspended: bool = False
-    role: Role | None = None
-    emergency: str | None = None
-    """The person's break-the-glass group as recorded on the chain.
-
-    Like `role`, it is None before a credential is issued.
-    """
-
-    def matches_list(self, employee: ListedPerson) -> bool:
-        """Return whether the role and emergency group on the chain match the staff list."""
-        return (self.role, self.emergency) == (employee.role, employee.emergency)
-
-    def is_behind(self, employee: ListedPerson) -> bool:
-        """Return whether the chain must change before this listed person can work as the list says."""
-        return self.is_suspended or not self.matches_list(employee)
-
-    def is_settled(self, employee: ListedPerson | None, now_ms: int) -> bool:
-        """Return whether no update is needed: the person is suspended, or is employed and matches the list."""
-        return self.is_suspended or (employee is not None and employee.works_at(now_ms) and self.matches_list(employee))
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +109,7 @@ class Staff:
             raise Unavailable("the chain is unavailable; try again later")
         operation, now_ms = _registration(Draft.load(request.draft), self.wallet), self.ledger().time.now_ms()
         employee = await self._employee(request.subject, now_ms)
+        await self._require_own_keys(request.subject, operation.did)
         await self._note_key(request.subject, operation.key)
         await trio.to_thread.run_sync(self.tables.put, WAITING, {request.subject.encode(): request.draft.encode()})
         self._waiting[request.subject] = request.draft
@@ -252,7 +232,7 @@ class Staff:
 
     async def _entry(self, subject: str) -> StaffEntry:
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
-        groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)
+        groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee)
         emergency = next((Bytes16(one.handle) for one in groups if one.is_break_glass), None)
         return StaffEntry(employee.role, emergency, known is None or known.is_behind(employee))
 
@@ -262,7 +242,7 @@ class Staff:
         Raises Unavailable if those cannot be looked up, because a patient may have excluded any of them.
         """
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
-        groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee, subject)]
+        groups = [*StaffCredentials(self.ledger, self.wallet.custodian).groups(employee)]
         is_suspended = False
         if known is not None:
             try:
@@ -297,7 +277,26 @@ class Staff:
         return None if data is None else decode(Enrolled, data, ROW_BYTES_MAX)
 
     async def _save(self, subject: str, person: Enrolled) -> None:
-        await trio.to_thread.run_sync(self.tables.put, TABLE, {subject.encode(): encode(person)})
+        def save() -> None:
+            with self.tables.transaction() as rows:
+                AccountRows(rows).save_enrolment(subject, person)
+
+        await trio.to_thread.run_sync(save)
+
+    def _account(self, subject: str) -> Account:
+        with self.tables.reading() as rows:
+            return AccountRows(rows).get(subject)
+
+    async def original_name(self, subject: str) -> str:
+        """Return the name from which an account's keys are derived, even if it is no longer listed."""
+        with suppress(Rejected):
+            return (await self._employee(subject, self.ledger().time.now_ms())).original_names[0]
+        return (await trio.to_thread.run_sync(self._account, subject)).names(subject)[0]
+
+    async def _require_own_keys(self, subject: str, did: bytes) -> None:
+        """Refuse the keys of an account's earlier holder, which gateways of release 0.4.0 derive from its name."""
+        if did in (await trio.to_thread.run_sync(self._account, subject)).earlier_dids:
+            raise Rejected(Code.E_ROLE, "these are the keys of this account's earlier holder; upgrade the gateway")
 
     async def _register(self, subject: str, text: str, before: Enrolled | None) -> Enrolled:
         """Cosign and submit a registration. New keys make a new identity, and the previous one is suspended."""
@@ -306,7 +305,9 @@ class Staff:
         person = Enrolled(operation.did, operation.key)
         if before is not None and before.did == person.did:
             return before
+        await self._require_own_keys(subject, person.did)
         if before is not None and not before.is_suspended:
+            await trio.to_thread.run_sync(self.tables.put, _REPLACED, {before.did: encode(before)})
             await self._suspend(subject, before, is_suspended=True)
         try:
             code = (await self.ledger().send(draft.signed(self.wallet.account).transaction().data)).code
@@ -314,6 +315,8 @@ class Staff:
             code = error.code
         if code != Code.OK and not await self._is_registered(person):
             raise Rejected(Code(code), "the chain refused this registration")
+        if (replaced := await trio.to_thread.run_sync(self.tables.get, _REPLACED, person.did)) is not None:
+            person = replace(decode(Enrolled, replaced, ROW_BYTES_MAX), is_suspended=True)
         await self._save(subject, person)
         log.info("staff_enrolled")
         return person
@@ -332,7 +335,7 @@ class Staff:
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
         if person.role not in (None, employee.role):
             await credentials.revoke(person.did, person.role)
-        until_ms = await credentials.issue_or_renew(person.did, employee, now_ms, subject)
+        until_ms = await credentials.issue_or_renew(person.did, employee, now_ms)
         if not person.matches_list(employee):
             await self._save(subject, replace(person, role=employee.role, emergency=employee.emergency))
         return until_ms
@@ -341,6 +344,9 @@ class Staff:
 
     async def check_always(self) -> None:
         """Periodically bring the chain into line with the staff list (see `check`), until cancelled."""
+        with suppress(P2PLedgerError):  # After an upgrade, note who has each account before the list can change.
+            staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
+            await trio.to_thread.run_sync(StaffAccounts(self.tables, staff, self.ledger().time.now_ms()).settle)
         while True:
             await trio.sleep(CHECK_EVERY_S)
             try:
@@ -374,10 +380,11 @@ class Staff:
             return 0
         staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
         gone, now_ms = 0, self.ledger().time.now_ms()
+        contracts = await trio.to_thread.run_sync(StaffAccounts(self.tables, staff, now_ms).settle)
         for name, data in await trio.to_thread.run_sync(lambda: list(self.tables.all(TABLE))):
             subject = name.decode()
-            employee = staff.employee(subject, now_ms)
-            if not decode(Enrolled, data, ROW_BYTES_MAX).is_settled(employee, now_ms):
+            employee = contracts.get(subject)
+            if subject in contracts and not decode(Enrolled, data, ROW_BYTES_MAX).is_settled(employee, now_ms):
                 gone += await self._settle_or_log(subject, employee, now_ms)
         return gone
 

@@ -29,7 +29,7 @@ _RECHECK_MS = 60_000
 
 
 def personal_group(custodian: Custodian, subject: str) -> Bytes16:
-    """Return the handle of the group that contains all identities of the person with this account name."""
+    """Return the handle of the group that contains all identities of the person who had this account name first."""
     return personal_handle(custodian.organisation, custodian.derived(encode(("person", folded_subject(subject)))))
 
 
@@ -40,13 +40,10 @@ class StaffCredentials:
     ledger: Callable[[], LedgerClient]
     custodian: Custodian
 
-    async def issue_or_renew(self, did: bytes, employee: ListedPerson, now_ms: int, subject: str | None = None) -> int:
-        """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`.
-
-        With `subject`, the person's account name, the credential includes their personal group.
-        """
+    async def issue_or_renew(self, did: bytes, employee: ListedPerson, now_ms: int) -> int:
+        """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`."""
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
-        groups = self.groups(employee, subject)
+        groups = self.groups(employee)
         new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
@@ -66,10 +63,10 @@ class StaffCredentials:
             ends_ms = held.valid_to_ms
         return min(ends_ms, now_ms + DAY_MS)
 
-    def groups(self, employee: ListedPerson, subject: str | None) -> tuple[Group, ...]:
+    def groups(self, employee: ListedPerson) -> tuple[Group, ...]:
         """Return the groups that a person's credential should have."""
-        personal = () if subject is None else (Group(personal_group(self.custodian, subject), False),)
-        return (*self._groups(employee), *personal)
+        handles = dict.fromkeys(personal_group(self.custodian, name) for name in employee.original_names)
+        return (*self._groups(employee), *(Group(handle, False) for handle in handles))
 
     async def revoke(self, did: bytes, role: Role) -> None:
         """Revoke the credential for a role that a person no longer has. Raises like `submit`."""

@@ -15,7 +15,15 @@ from typing import Literal, TypeAlias, assert_never
 from unicodedata import normalize
 
 from p2pledger.custodian.service.staff_dates import end_of_last_day, expiry, first_instant
-from p2pledger.custodian.service.staff_rows import BadRow, Meaning, Reading, StaffRow
+from p2pledger.custodian.service.staff_rows import (
+    BadRow,
+    Meaning,
+    PersonIds,
+    Reading,
+    StaffRow,
+    folded_subject,
+    is_no_id,
+)
 from p2pledger.custodian.service.staff_rules import BLANK, EMERGENCY, LEFT, RULES_FILE, ColumnKind, StaffRules, keyword
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.table import MISSPELT_RATIO, DamagedRow, read_despite_damage
@@ -29,6 +37,7 @@ _NAMES: dict[_Kind, str] = {
     "role": "role",
     "emergency": EMERGENCY,
     "name": "display name",
+    "id": "permanent id",
     "until": "until, end, end date, valid until, valid to, contract end, contract end date, last day, "
     "last day of work, last working day, last day worked, leaving date, date of leaving, exit date, termination date, "
     "term date, separation date, employment end date, austritt, austrittsdatum, vertragsende, date de sortie, "
@@ -109,7 +118,7 @@ def _kind_of_unknown(title: str, values: Sequence[str]) -> _Kind:
     """
     words = _plain_words(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", title))
     alike = get_close_matches(_key(title), _KINDS, 1, _ALIKE_RATIO)
-    is_misspelt = any(_KINDS[one] not in ("subject", "role", "name", "emergency") for one in alike)
+    is_misspelt = any(_KINDS[one] not in ("subject", "role", "name", "id", "emergency") for one in alike)
     filled = [value for value in values if value.casefold() not in BLANK]
     has_some_dates = 0 < len(filled) <= len(values) / 2 and all(map(_DATE.match, filled))
     has_leavers = has_some_dates or any(value.casefold() in LEFT for value in filled)
@@ -147,6 +156,8 @@ def _read_cell(row: StaffRow, column: _Column, cell: str, rules: StaffRules) -> 
             row.subject = cell
         case "name":
             row.name = cell
+        case "id":  # A spreadsheet drops leading zeros.
+            row.ids = PersonIds(permanent="" if is_no_id(cell) else folded_subject(cell).lstrip("0"))
         case "role":
             row.role = rules.role(cell)
             row.readings.append(Reading(title, keyword(cell), Meaning.ROLE if row.role else Meaning.NO_ROLE))

@@ -20,6 +20,8 @@ import structlog
 import trio
 
 from p2pledger.custodian.operator_files import FileGroup, OperatorFiles, read_file
+from p2pledger.custodian.people.account_rows import REVISION
+from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_list import GATEWAY, ListedPerson, StaffList, examine_staff, list_of
 from p2pledger.custodian.service.staff_pushed import PushedStaff, PushedStore
@@ -27,6 +29,7 @@ from p2pledger.custodian.service.staff_rows import folded_subject
 from p2pledger.custodian.service.staff_rules import RULES_FILE, read_rules
 from p2pledger.health.vocabulary import Role
 from p2pledger.node.config import CONFIG_BYTES_MAX
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
 from p2pledger.primitives.text import DESPITE_DAMAGE, text_of
@@ -148,7 +151,7 @@ class StaffListReader:
         """Return the contract under which a person works now, or None. Raises like `usable`."""
         if self.is_deactivated(tables, subject):
             return None
-        return self.usable(path, tables, now_ms).employee(subject, now_ms)
+        return StaffAccounts(tables, self.usable(path, tables, now_ms), now_ms).employee(subject)
 
     def pushed(self, tables: Tables) -> PushedStaff:
         """Return the users from SCIM. They are known even while the file is unusable."""
@@ -159,7 +162,7 @@ class StaffListReader:
         return subject != GATEWAY and folded_subject(subject) in self.pushed(tables).deactivated
 
     def revision(self, path: Path, tables: Tables) -> bytes:
-        """Return a value that changes whenever the files or the users from SCIM change. Nothing is parsed."""
+        """Return a value that changes with the files, the users from SCIM or the accounts. Nothing is parsed."""
         versions = None
         with suppress(InvalidInput):  # Whoever uses the list next reports it.
             versions = self._files(path, tables).in_force()
@@ -168,7 +171,7 @@ class StaffListReader:
             with suppress(OSError):
                 status = file.stat()
                 stamps.append((status.st_ino, status.st_size, status.st_ctime_ns))
-        return sha256(self.pushed(tables).revision + repr(stamps).encode())
+        return sha256(self.pushed(tables).revision + repr([*stamps, tables.get(REVISION, b"")]).encode())
 
     async def wait_for_push(self, tables: Tables, timeout_s: float) -> None:
         """Wait until the users from SCIM differ from when this last returned, or until the time is up."""
@@ -224,6 +227,11 @@ def read_staff_file(path: Path, tables: Tables | None = None) -> StaffList:
     return staff
 
 
+def accounts_of(home: Home, tables: Tables, now_ms: int) -> StaffAccounts:
+    """Return the accounts under a home's staff list. Raises like `read_staff_file`."""
+    return StaffAccounts(tables, read_staff_file(home.layout.root / home.config.vault.staff, tables), now_ms)
+
+
 def _combine(listed: StaffList, rules: bytes, pushed: PushedStaff) -> StaffList:
     users, overruled = list_of(pushed.rows(_rules(rules))), listed.subjects | {GATEWAY}
     contracts = {subject: own for subject, own in users.contracts.items() if subject not in overruled}
@@ -238,6 +246,8 @@ def _combine(listed: StaffList, rules: bytes, pushed: PushedStaff) -> StaffList:
         },
         listed.subjects | users.subjects,
         listed.unusable,
+        {one: users.ids_of(one).updated(listed.ids_of(one)) for one in {*users.ids, *listed.ids}},
+        frozenset(pushed.users),
     )
 
 

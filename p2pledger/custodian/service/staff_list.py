@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import get_args
 
 from p2pledger.custodian.service.staff_csv import read_csv
-from p2pledger.custodian.service.staff_rows import Meaning, Reading, StaffRow, folded_subject
+from p2pledger.custodian.service.staff_rows import Meaning, PersonIds, Reading, StaffRow, folded_subject
 from p2pledger.custodian.service.staff_rules import DEFAULT_RULES, RULES_FILE, StaffRules
 from p2pledger.custodian.service.staff_scim import read_export
 from p2pledger.health.vocabulary import Role
@@ -39,6 +39,8 @@ class ListedPerson:
     """The first instant of the employment, if the list gives one."""
     name: str = field(default="", compare=False)
     """The name that access logs show, if the list gives one."""
+    original_names: tuple[str, ...] = field(default=(), compare=False)
+    """The names from which the person's groups and keys are derived. `people/staff_accounts.py` adds them."""
 
     def works_at(self, now_ms: int) -> bool:
         """Return whether the employment contract is in force at this time."""
@@ -65,6 +67,14 @@ class StaffList:
     """Everybody who has a row, whatever it says."""
     unusable: str = ""
     """Why the list as a whole must not be applied, if its rows show that the export has failed."""
+    ids: Mapping[str, PersonIds] = field(default_factory=dict)
+    """What tells the accounts' holders apart, for those of whom the list says anything."""
+    scim_users: frozenset[str] = frozenset()
+    """The ids of all users that were pushed, including deleted ones."""
+
+    def ids_of(self, subject: str) -> PersonIds:
+        """Return what the list says about who has an account."""
+        return self.ids.get(folded_subject(subject), PersonIds())
 
     def get(self, subject: str) -> tuple[ListedPerson, ...]:
         """Return all of a person's employment contracts, including past and future ones.
@@ -116,7 +126,15 @@ def list_of(rows: Sequence[StaffRow]) -> StaffList:
         sum(row.is_active and row.role is None and bool(row.subject) for row in rows),
         {reading: frozenset(people) for reading, people in readings.items()},
         frozenset(subjects),
+        ids=_ids_in(rows),
     )
+
+
+def _ids_in(rows: Sequence[StaffRow]) -> dict[str, PersonIds]:
+    """Describe each account's holder by the contract that ends last. An earlier one may be an earlier holder's."""
+    described = (row for row in rows if row.is_active and not row.fault and (row.name or row.ids.keys))
+    ordered = sorted(described, key=lambda row: row.until_ms or 2**62)
+    return {folded_subject(row.subject): row.ids.updated(PersonIds(row.subject, row.name)) for row in ordered}
 
 
 def _fault(row: StaffRow) -> str:

@@ -15,7 +15,7 @@ from threading import Lock
 from typing import TypeAlias
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
-from p2pledger.custodian.service.staff_rows import StaffRow, folded_subject
+from p2pledger.custodian.service.staff_rows import PersonIds, StaffRow, folded_subject
 from p2pledger.custodian.service.staff_rules import StaffRules
 from p2pledger.custodian.service.staff_scim import ScimUser, row_of
 from p2pledger.primitives.codec import Record, Shape, decode, encode
@@ -96,9 +96,10 @@ class PushedStaff:
         for group in sorted(self.groups.values(), key=lambda one: one.display_name):
             for member in group.members:
                 groups[member].append(group.display_name)
-        users = ((key, one.user) for key, one in self.users.items() if not one.is_deleted)
+        users = [(key, one.user) for key, one in self.users.items() if not one.is_deleted]
         rows = [row_of(f"SCIM user {key}", user, groups[key], rules) for key, user in users]
-        for row in rows:
+        for row, (key, user) in zip(rows, users, strict=True):
+            row.ids = PersonIds(scim=key, external=folded_subject(user.external_id))
             owners[folded_subject(row.subject)] += [row] if row.is_active else []
         for row in (row for same in owners.values() if len(same) > 1 for row in same):
             row.fault = "another active user has the same subject"

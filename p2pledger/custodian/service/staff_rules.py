@@ -17,7 +17,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 RULES_FILE = "staff.toml"
 """It lies beside the staff list. Earlier releases ignore it, so an operator can write it before an upgrade."""
 EMERGENCY = "emergency"
-ColumnKind = Literal["until", "from", "status", "active", "blocked", "ignore"]
+ColumnKind = Literal["until", "from", "status", "active", "blocked", "id", "ignore"]
 _ROLES: dict[str, Role] = {role: role for role in get_args(Role)}
 
 

@@ -8,6 +8,7 @@ cannot read it.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from urllib.parse import unquote
 
 import trio
 from starlette.requests import Request
@@ -15,6 +16,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.client.encryption import seal_to
+from p2pledger.custodian.people.directory import TypedNumber
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
@@ -22,6 +24,7 @@ from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.http.portal_wire import (
+    ENROL_TARGET,
     PEOPLE_TARGET,
     PORTAL_BODY_S,
     PORTAL_PATH,
@@ -85,6 +88,11 @@ class PortalAccess:
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
+        if signed.read.target.startswith(ENROL_TARGET):
+            number = TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET)))
+            if self.directory.enrolment is not None:
+                await self.directory.enrolment.enrol_by_number(number.system, number.value)
+            return encode(PortalAnswer(204, b""))
         if signed.read.target == SOURCES_TARGET:
             return encode(PortalAnswer(200, encode(tuple(self.merged))))
         if signed.read.target == READER_TARGET:

@@ -155,6 +155,17 @@ class UpstreamPatients:
         if entries := await self.with_identifiers(identifiers):
             await self.custodian.enrol_patients(self.system, entries, self.wait_s)
 
+    async def enrol_by_number(self, system: str | None, value: str) -> None:
+        """Enrol the server's patients who have this id or identifier, so that the patient directory finds them."""
+        is_id = system is None or system.removesuffix("/") == self.system.removesuffix("/")
+        names = [value] if is_id and is_fhir_id(value) else []
+        if supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
+            token = _escaped(value) if system is None else f"{_escaped(system)}|{_escaped(value)}"
+            found = await self._search(("identifier", token)) or ()
+            names += [one.id for one in found if any(value == listed for _, listed in one.identifiers)][:LINKS_MAX]
+        for name in dict.fromkeys(names):
+            await self.enrol_at_first_sight(name)
+
     async def with_identifiers(self, identifiers: Iterable[tuple[str, str]]) -> list[DetailedEntry]:
         """Return the server's Patients that have one of these identifiers, if it can search for them."""
         usable = sorted(one for one in identifiers if not is_placeholder(one[1], is_record_number=True))

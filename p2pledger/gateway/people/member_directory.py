@@ -25,6 +25,7 @@ from p2pledger.gateway.errors import DENIED, NOT_ENROLLED, SUSPENDED
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
+from p2pledger.gateway.people.naming import GatewayNaming
 from p2pledger.gateway.people.reader_groups import GroupLookup, ReaderGroups
 from p2pledger.gateway.people.staff_enrolment import EnrolmentCheck
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
@@ -112,9 +113,10 @@ class MemberDirectory:
         handles: CompartmentHandles,
         people: str,
         enrolment: UpstreamPatients | None = None,
+        naming: GatewayNaming | None = None,
     ) -> None:
         """Start with any of the organisation's account keys. `people` is the identifier system of our FHIR ids."""
-        self.custodian, self.ledger, self.enrolment = custodian, ledger, enrolment
+        self.custodian, self.ledger, self.enrolment, self.naming = custodian, ledger, enrolment, naming
         self._organisation_key, self._staff_keys, self.handles, self.people = (
             organisation_key,
             staff_keys,
@@ -154,12 +156,20 @@ class MemberDirectory:
             raise RequestError(DENIED)
         return await self.member(caller)
 
+    async def key_names(self, issuer: str, subject: str) -> tuple[str, str]:
+        """Return the issuer and the name from which the keys of an account's holder are derived."""
+        if self.naming is None:
+            return issuer, subject
+        found = await self.naming.key_names(subject, self._revision)
+        return found.issuer, found.subject
+
     async def _look_up_member(self, caller: Bearer) -> tuple[int, Practitioner]:
         """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
         subject, now_ms = caller.subject, self.ledger.time.now_ms()
-        keys = self._staff_keys.of(caller.issuer, subject)
-        enrol = partial(self.enrol, keys, subject, self._staff_keys.attestation(caller.issuer, subject), _kind(caller))
         try:
+            names = await self.key_names(caller.issuer, subject)
+            keys = self._staff_keys.of(*names)
+            enrol = partial(self.enrol, keys, subject, self._staff_keys.attestation(*names), _kind(caller))
             found = await self._check.current(subject, keys.did, self._enrolments.get(subject), enrol, now_ms)
         except Rejected as error:
             self._enrolments.pop(subject, None)

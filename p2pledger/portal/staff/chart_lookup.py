@@ -3,7 +3,8 @@
 `chart_locator.py` finds the same patient at other hospitals, and `record_requests.py` requests records in vaults.
 """
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,6 +15,7 @@ import trio
 from msgspec import Meta
 from msgspec.structs import replace
 
+from p2pledger.custodian.people.directory import TypedNumber
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.patient_index import PeopleTable
@@ -30,7 +32,6 @@ from p2pledger.http.portal_wire import (
     PortalColleague,
     PortalRead,
     PortalStaff,
-    SignedPortalRead,
     Target,
 )
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
@@ -43,7 +44,7 @@ from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
-from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.vault.summary_wire import Coverage
 
@@ -51,8 +52,9 @@ MATCHES_MAX = 20
 _CANDIDATES_MAX = 200
 """The most patients whose consents are checked in one search."""
 _SEARCH_LETTERS_MIN = 2
+_NAME = re.compile(r"^\D*$|[^\W\d]{3}[\s,]|[\s,][^\W\d]{3}")
+"""Text without a digit, or with a word of its own."""
 _MEMBERS_S = 2.0
-_SIGNED_FOR_MS = 5 * 60_000
 
 
 class ChartCall(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,15 +124,13 @@ class ChartLookup:
             await self.names.refresh()
 
     async def find(self, person: SignedIn, call: FindCall) -> dict[str, Any]:
-        """Return the patient who has this number or id, or else the vault's patients who match this name."""
+        """Return the patient who has this number or id, or else those who share the number or match this name."""
         await self.requests.require_entitled(person, call.key, call.purpose, call.reason)
         system = await self._gateway_system(person, call)
-        try:
-            patient = await self.requests.employer.patient(call.text)
-        except Rejected as error:
-            if error.code is not Code.E_NOT_FOUND:
-                raise
-            found = await self._by_name(call)
+        pids = await self._by_number(call.text)
+        patient = await self.requests.employer.identity(pids[0]) if len(pids) == 1 else None
+        if patient is None or patient.kind != "patient":
+            found = await (self._among(call, pids) if len(pids) > 1 else self._by_name(call))
             await self._log_search(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
             return {"exact": None, "gatewaySystem": system, **found}
         await self._log_search(person, call, [patient.did])
@@ -156,7 +156,7 @@ class ChartLookup:
             return place
         place.coverage = await self.query(call, None if confirmation is None else confirmation.signer).of(pid)
         if covers_any(place.coverage):
-            place.number, place.patient = await self._identifier(employer.people, pid), await self.names.describe(pid)
+            place.number, place.patient = await self._number(pid), await self._describe(call, pid)
         system = await self._gateway_system(person, call)
         place.fhir_id = None if system is None else await self._identifier(system, pid)
         if place.fhir_id is not None:
@@ -179,7 +179,7 @@ class ChartLookup:
         """Return the name of a patient's hospital, and the patient's number in our table if there is one."""
         employer = self.requests.employer
         patient = await employer.patient(pid.hex())
-        return await self._name_of(patient.organisation), await self._identifier(employer.people, pid)
+        return await self._name_of(patient.organisation), await self._number(pid)
 
     async def _confirmation(self, person: SignedIn, call: ChartCall) -> Confirmation | None:
         if call.confirmation is None:
@@ -236,19 +236,60 @@ class ChartLookup:
         chosen = [(name, one) for one, (name, kind) in known.items() if kind == "hospital" or one in connected]
         return [{"id": one.hex(), "name": name} for name, one in sorted(chosen)]
 
+    async def _by_number(self, text: str) -> list[bytes]:
+        """Return who has this number. What looks like a name is tried only in the usual system."""
+        employer = self.requests.employer
+        try:
+            number = TypedNumber.parse(text)
+        except InvalidInput:
+            return []
+        if number.system is None and number.pid is None and _NAME.search(number.value):
+            found = await trio.to_thread.run_sync(employer.directory.find, TypedNumber(employer.people, number.value))
+        else:
+            found = await employer.candidates(number)
+        return [one.pid for one in found] or [*filter(None, [number.pid])]
+
+    async def _among(self, call: FindCall, pids: Sequence[bytes]) -> dict[str, Any]:
+        """List those of these patients whose chart the reader could open."""
+        allowed = [pid for pid in pids if covers_any(await self.query(call).of(pid))]
+        matches = [await self._match(pid, await self._describe(call, pid) or {}) for pid in allowed[:MATCHES_MAX]]
+        return {"matches": matches, "isComplete": len(allowed) <= MATCHES_MAX}
+
+    async def _match(self, pid: bytes, patient: dict[str, Any]) -> dict[str, Any]:
+        aliases = await trio.to_thread.run_sync(self.requests.employer.directory.fhir_ids, pid)
+        return {"key": pid.hex(), "number": await self._number(pid), "patient": patient, "aliases": aliases}
+
+    async def _describe(self, call: ChartCall, pid: bytes) -> dict[str, Any] | None:
+        """Return a patient's name and birth, unless her Patient resource has a sensitive label.
+
+        Only the gateway knows the labels on a FHIR server, so outside an emergency it is left to name its patients.
+        """
+        directory = self.requests.employer.directory
+        if (found := await self.names.describe(pid)) is not None or await self.names.has_resource(pid):
+            return found
+        on_servers = await trio.to_thread.run_sync(directory.fhir_ids, pid)
+        if on_servers and call.purpose != "BTG":
+            return None
+        return await trio.to_thread.run_sync(directory.registered, pid) or None
+
+    async def _number(self, pid: bytes) -> str | None:
+        return await trio.to_thread.run_sync(self.requests.employer.directory.number, pid)
+
     async def _by_name(self, call: FindCall) -> dict[str, Any]:
         """Search by name. List only patients whose chart the reader could open, so that no others are revealed."""
         wanted, matches = search_words(call.text), list[dict[str, Any]]()
         if len("".join(wanted).encode()) < _SEARCH_LETTERS_MIN:
             return {"matches": [], "isComplete": True}
         candidates = await self.names.candidates(wanted)
-        for pid in candidates.pids[:_CANDIDATES_MAX]:
+        registered, is_all = await trio.to_thread.run_sync(self.requests.employer.directory.find_by_name, call.text)
+        pids = [*dict.fromkeys([*registered, *candidates.pids])]
+        for pid in pids[:_CANDIDATES_MAX]:
             if len(matches) == MATCHES_MAX:
                 return {"matches": matches, "isComplete": False}
-            if covers_any(await self.query(call).of(pid)) and (patient := await self.names.describe(pid, wanted)):
-                number = await self._identifier(self.requests.employer.people, pid)
-                matches.append({"key": pid.hex(), "number": number, "patient": patient})
-        return {"matches": matches, "isComplete": candidates.is_complete and len(candidates.pids) <= _CANDIDATES_MAX}
+            if covers_any(await self.query(call).of(pid)):
+                patient = await (self._describe(call, pid) if pid in registered else self.names.describe(pid, wanted))
+                matches += [await self._match(pid, patient)] if patient else []
+        return {"matches": matches, "isComplete": is_all and candidates.is_complete and len(pids) <= _CANDIDATES_MAX}
 
     async def _name_of(self, organisation: bytes) -> str:
         data = await self.requests.employer.ledger().current(state_keys.organisation(organisation))
@@ -280,13 +321,11 @@ class ChartLookup:
     ) -> bytes:
         if self.gateway is None:
             raise InvalidInput("this server has no FHIR gateway; your operator names it in --gateway")
-        wallet, ledger = self.requests.employer.wallet(), self.requests.employer.ledger()
         factor_s = None if person.second_factor_s is None else int(person.second_factor_s)
         staff = PortalStaff(person.subject, call.purpose, call.reason, factor_s)
-        fields = Bytes16(wallet.organisation), target, ledger.time.now_ms() + _SIGNED_FOR_MS, staff
+        fields = self.requests.employer.read_fields(target, staff)
         read = PortalRead(*fields) if colleague is None else CosignedPortalRead(*fields, colleague)
-        signature = wallet.account.sign(read.to_sign(ledger.founding.chain))
-        return await self.gateway.send(SignedPortalRead(read, AccountKey(wallet.account.public), signature))
+        return await self.gateway.send(self.requests.employer.signed(read))
 
 
 def covers_any(coverage: Mapping[str, Coverage]) -> bool:

@@ -13,8 +13,8 @@ import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.patients import patient_status
-from p2pledger.custodian.claim_letter import addressee_of
-from p2pledger.custodian.patient_resource import patient_resource
+from p2pledger.custodian.people.directory import Candidate, TypedNumber, only_one
+from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.patient_desk import PatientDesk
 from p2pledger.custodian.service.patient_index import Identifier, PeopleTable, Person
 from p2pledger.custodian.service.review_desk import ReviewDesk
@@ -22,31 +22,44 @@ from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
 from p2pledger.health.enrolment.status import NO_KEY
 from p2pledger.portal.registration_requests import read_registration_request
-from p2pledger.portal.staff.devices import StaffDevice
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Signature
 from p2pledger.records.vault import Vault
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.enrolment import custodial_persona
 
 CLAIM_CODE_MS = 30 * 24 * 3600 * 1000
-_PID_DIGITS = 32
+
+
+class DeskCandidate(msgspec.Struct, frozen=True, rename="camel"):
+    """One of several patients who have the number that a clerk has typed."""
+
+    pid: str
+    system: str
+    number: str
+    name: str | None
+    birth_date: str | None
 
 
 class DeskPatient(msgspec.Struct, frozen=True, rename="camel"):
     """The details that a clerk sees for a patient number. They contain nothing clinical."""
 
-    state: Literal["unknown", "unclaimed", "claimed"]
+    state: Literal["unknown", "several", "unclaimed", "claimed"]
     """The state of the patient's record. It is also `unclaimed` if only a merged duplicate is unclaimed."""
     has_codes: bool
     """Whether the chain's protocol version has claim codes."""
     may_recover: bool = False
     addressee: Sequence[str] = ()
-    """The lines of her name and address, if the vault has her Patient resource."""
+    """The lines of her name and address, as far as they are known."""
     birth_date: str | None = None
+    pid: str | None = None
+    number: str | None = None
+    """The number that staff know her by, which may not be the one that was typed."""
+    candidates: Sequence[DeskCandidate] = ()
+    systems: Sequence[str] = ()
+    """The systems in which nobody has this number, and in which a new patient could get it."""
 
 
 class DraftedCodes(msgspec.Struct, frozen=True, rename="camel"):
@@ -65,24 +78,31 @@ class DeskConsole:
     vault: Vault
 
     async def describe(self, number: str) -> DeskPatient:
-        """Describe the patient with this number, `SYSTEM|VALUE` or pid."""
-        pid, ledger = await self.find(number), self.employer.ledger()
-        has_codes = self._desk().registry.sender.has_enrolment
-        if pid is None:
-            return DeskPatient("unknown", has_codes)
-        resource = await trio.to_thread.run_sync(lambda: patient_resource(self.vault, self.vault.chart(pid)))
-        born = resource.get("birthDate")
+        """Describe the patient with this number, `SYSTEM|VALUE` or pid, or list the candidates."""
+        typed, directory = TypedNumber.parse(number), self.employer.directory
+        found, has_codes = await self._candidates(typed), self._desk().registry.sender.has_enrolment
+        labels = [await trio.to_thread.run_sync(directory.label, one.pid, self.vault) for one in found]
+        free = await self._free_systems(typed, found)
+        if len(found) != 1:
+            pairs = zip(found, labels, strict=True)
+            listed = [DeskCandidate(one.pid.hex(), one.number[0], who.number, who.name, who.born) for one, who in pairs]
+            return DeskPatient("several" if found else "unknown", has_codes, candidates=listed, systems=free)
+        pid, (label,) = found[0].pid, labels
         return DeskPatient(
             "unclaimed" if await self._is_unclaimed(pid) else "claimed",
             has_codes,
-            await ledger.current(state_keys.desk_recovery(pid)) is not None,
-            addressee_of(resource),
-            born if isinstance(born, str) else None,
+            await self.employer.ledger().current(state_keys.desk_recovery(pid)) is not None,
+            label.addressee,
+            label.born,
+            pid.hex(),
+            label.number,
+            systems=free,
         )
 
     async def enrol(self, number: str) -> None:
-        """Enrol a patient whom the identifier table does not have yet."""
-        await self._desk().registry.enrol([self._identifier(number)])
+        """Enrol a patient, unless somebody has this number already."""
+        if await self.find(number) is None:
+            await self._desk().registry.enrol([await self._new_identifier(number)])
 
     async def admit(self, number: str, registration: str) -> None:
         """Register the key that a new patient's phone shows, and enter it in the identifier table under her number."""
@@ -90,9 +110,9 @@ class DeskConsole:
         draft, entry = read_registration_request(
             registration.strip(), ledger.founding.chain, wallet.organisation, "patient"
         )
-        identifier = self._identifier(number)
-        if await trio.to_thread.run_sync(people.find, *identifier) is not None:
+        if await self.employer.candidates(TypedNumber.parse(number)):
             raise InvalidInput("this number already has a record; give the patient a code for it instead")
+        identifier = await self._new_identifier(number)
         await self._desk().registry.require_no_hold()
         await self._send(draft.signed(wallet.account))
         await trio.to_thread.run_sync(people.enter, {identifier: Person(entry.organisation, entry.did)})
@@ -140,17 +160,35 @@ class DeskConsole:
     def _desk(self) -> PatientDesk:
         return PatientDesk(self.employer.tables, self.employer.ledger(), self.employer.wallet().custodian)
 
-    def _identifier(self, number: str) -> Identifier:
-        system, bar, value = number.strip().rpartition("|")
-        if not 0 < len(value) <= IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
-            raise InvalidInput(f"a patient number has 1 to {IDENTIFIER_MAX} characters")
-        return system if bar else self.employer.people, value
+    async def _new_identifier(self, number: str) -> Identifier:
+        typed, directory = TypedNumber.parse(number), self.employer.directory
+        if typed.system is not None:
+            return typed.system, typed.value
+        system, *others = await trio.to_thread.run_sync(directory.systems_for_new)
+        if others:
+            raise InvalidInput("say which kind of number this is, as SYSTEM|VALUE")
+        await trio.to_thread.run_sync(directory.note_typed, system)
+        return system, typed.value
+
+    async def _free_systems(self, typed: TypedNumber, found: Sequence[Candidate]) -> list[str]:
+        """Return `DeskPatient.systems`. A new patient's record number can equal another kind of somebody else's."""
+        if typed.system is not None or typed.pid is not None:
+            return []
+        directory = self.employer.directory
+        systems = await trio.to_thread.run_sync(directory.systems_for_new)
+        if any(one.number[0] in ("", *systems) for one in found):
+            return []
+        return [one for one in systems if one]
+
+    async def _candidates(self, typed: TypedNumber) -> list[Candidate]:
+        found = [one for one in await self.employer.candidates(typed) if one.is_ours]
+        if not found and typed.pid is not None and await self._desk().find(typed.pid):
+            return [Candidate(typed.pid, ("", typed.value))]
+        return found
 
     async def find(self, number: str) -> bytes | None:
-        found, digits = await self._desk().find(self._identifier(number)), "".join(number.lower().split())
-        if found is None and len(digits) == _PID_DIGITS and set(digits) <= set("0123456789abcdef"):
-            return await self._desk().find(bytes.fromhex(digits))
-        return found
+        """Return the pid of our patient with this number, or None. Raises SeveralPatients."""
+        return only_one(await self._candidates(TypedNumber.parse(number)))
 
     async def require(self, number: str) -> bytes:
         """Return the pid of one of our patients. Raises Rejected(E_NOT_FOUND)."""

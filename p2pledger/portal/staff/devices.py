@@ -10,12 +10,12 @@ An emergency cannot wait for an operator, so a fresh second factor admits a new 
 import dataclasses
 import time
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Literal
 
 import structlog
 import trio
 from msgspec.structs import replace
 
+from p2pledger.custodian.people.staff_records import DEVICES, SHIFT_MS, StaffDevice
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.staff import CHECK_EVERY_S
 from p2pledger.custodian.service.staff_credentials import StaffCredentials
@@ -27,37 +27,14 @@ from p2pledger.health.vocabulary import IdentityKind, Role
 from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected
-from p2pledger.primitives.ids import AccountKey, Bytes16
 
-TABLE = "devices"
+TABLE = DEVICES
 APPROVED_MAX = 8
 """The most approved devices that one person may have at a time."""
-SHIFT_MS = 12 * 3600 * 1000
 
 log = structlog.get_logger()
-
-
-class StaffDevice(Record, frozen=True):
-    """One browser of one member of staff, with its own key and identity on the chain."""
-
-    subject: str
-    name: str
-    role: Role
-    did: Bytes16
-    account: AccountKey
-    asked_ms: int
-    registration: str
-    """The device's registration request, which the organisation cosigns when it approves the device."""
-    state: Literal["waiting", "approved", "ended", "shift"] = "waiting"
-    """`shift` means that the device was admitted without an operator, for `SHIFT_MS` from `asked_ms`."""
-    decided_by: str = ""
-    """The operator who last approved or ended the device. Empty if nobody has, or if the staff list ended it."""
-
-    def works_at(self, now_ms: int) -> bool:
-        """Return whether the device is approved, or within its shift."""
-        return self.state == "approved" or (self.state == "shift" and now_ms < self.asked_ms + SHIFT_MS)
 
 
 def kind_of(role: Role) -> IdentityKind:
@@ -185,11 +162,11 @@ class StaffDevices:
 
     async def check(self) -> None:
         """End the devices whose shift is over or whose owner has left the role, and renew the others' credentials."""
-        staff, now_ms = await self._employer.staff(), self._employer.ledger().time.now_ms()
+        contracts, now_ms = await self._employer.contracts(), self._employer.ledger().time.now_ms()
         for device in await self.all():
-            if device.state not in ("approved", "shift"):
+            if device.state not in ("approved", "shift") or device.subject not in contracts:
                 continue
-            employee = staff.employee(device.subject, now_ms)
+            employee = contracts[device.subject]
             try:
                 if employee is not None and employee.role == device.role and device.works_at(now_ms):
                     await self._update_credential(device, employee)
@@ -219,7 +196,7 @@ class StaffDevices:
         if device.state == "shift":  # The chain ends the shift even if this server is down by then.
             ends_ms = device.asked_ms + SHIFT_MS
             employee = dataclasses.replace(employee, until_ms=min(ends_ms, employee.until_ms or ends_ms))
-        await credentials.issue_or_renew(device.did, employee, self._employer.ledger().time.now_ms(), device.subject)
+        await credentials.issue_or_renew(device.did, employee, self._employer.ledger().time.now_ms())
 
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)

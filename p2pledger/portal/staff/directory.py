@@ -10,6 +10,8 @@ from collections.abc import Iterable, Mapping, Sequence
 import structlog
 import trio
 
+from p2pledger.custodian.people.staff_accounts import StaffAccounts
+from p2pledger.custodian.people.staff_records import Enrolled
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.staff_list import StaffList
@@ -29,7 +31,7 @@ log = structlog.get_logger()
 
 def subjects_by_id(tables: Tables) -> dict[bytes, str]:
     """Return the account at the identity provider for each of the staff's ids on the chain. This call blocks."""
-    enrolled = {decode(staff.Enrolled, row, ROW_BYTES_MAX).did: name.decode() for name, row in tables.all(staff.TABLE)}
+    enrolled = {decode(Enrolled, row, ROW_BYTES_MAX).did: name.decode() for name, row in tables.all(staff.TABLE)}
     return {one.did: one.subject for one in all_devices(tables) if one.state != "waiting"} | enrolled
 
 
@@ -73,8 +75,10 @@ class NamePublisher:
         known = {(one.organisation, one.did): one for one in self._given} | stored
         people = {one.did: one.name for one in known.values() if one.organisation == own}
         signed_in = {one.subject: one.name for one in reversed(all_devices(tables)) if one.state != "waiting"}
+        # The list's name for an account with a new holder must not go onto the earlier holder's accesses.
+        certain = StaffAccounts(tables, listed, self._employer.ledger().time.now_ms()).settle()
         for did, subject in subjects_by_id(tables).items():
-            if name := next((one.name for one in listed.get(subject) if one.name), signed_in.get(subject)):
+            if name := (subject in certain and listed.ids_of(subject).name) or signed_in.get(subject):
                 people[did] = name[:NAME_CHARACTERS_MAX]
         for did, name in people.items():  # All are signed anew, because the account key may have been rotated.
             known[own, did] = StaffName(own, did, name, wallet.account.sign(name_statement(chain, (own, did), name)))

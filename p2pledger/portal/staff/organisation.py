@@ -1,25 +1,37 @@
 """Give the staff consoles access to their organisation's node, keys, staff list and patient table."""
 
-import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
+from urllib.parse import quote
 
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.people.directory import Candidate, PatientDirectory, TypedNumber, only_one
+from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.staff_file import StaffListReader
 from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
+from p2pledger.http.portal_wire import ENROL_TARGET, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
+from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
+
+_SIGNED_FOR_MS = 5 * 60_000
+_FURTHER_S, _UNKNOWN_S = 3.0, 20.0
+"""How long the FHIR server may take to add to the patients who have a number, and to find the first."""
+_NOBODY = PortalStaff("", "HOPERAT", None, None)
+"""Enrolling shows nothing, so it is done in nobody's name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +45,8 @@ class Employer:
     tables: Tables
     staff_list: Path
     people: str = ""
-    """The identifier system of the patient numbers in the identifier table."""
+    """The identifier system of the numbers that staff use most."""
+    gateway: PortalGateway | None = None
     _reader: StaffListReader = field(default_factory=StaffListReader)
 
     async def staff(self) -> StaffList:
@@ -45,6 +58,11 @@ class Employer:
         """Return the contract under which a person works now, or None. Raise Unavailable."""
         now_ms = self.ledger().time.now_ms()
         return await trio.to_thread.run_sync(self._reader.employee, self.staff_list, self.tables, subject, now_ms)
+
+    async def contracts(self) -> dict[str, ListedPerson | None]:
+        """Return the contract of each account that has signed in, unless its holder may have changed."""
+        accounts = StaffAccounts(self.tables, await self.staff(), self.ledger().time.now_ms())
+        return await trio.to_thread.run_sync(accounts.settle)
 
     async def is_deactivated(self, subject: str) -> bool:
         """Return whether the identity provider has deactivated this person, who may be an operator."""
@@ -59,12 +77,44 @@ class Employer:
         data = await self.ledger().current(state_keys.identity(did))
         return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
 
+    @property
+    def directory(self) -> PatientDirectory:
+        return PatientDirectory(self.tables, self.wallet().custodian, self.people)
+
+    async def candidates(self, number: TypedNumber) -> list[Candidate]:
+        """Return everybody who has a number, including patients of the FHIR server whom no gateway has seen yet.
+
+        Raises Outage if nobody is found while that server cannot be asked.
+        """
+        found = await trio.to_thread.run_sync(self.directory.find, number)
+        if self.gateway is None or number.pid is not None or (found and number.system is not None):
+            return found
+        try:
+            with trio.fail_after(_FURTHER_S if found else _UNKNOWN_S), suppress(UnknownRequest):
+                target = ENROL_TARGET + quote(str(number), safe="")
+                await self.gateway.send(self.signed(PortalRead(*self.read_fields(target, _NOBODY))))
+        except (Outage, trio.TooSlowError) as error:
+            if not found:
+                raise Outage(
+                    f"this number cannot be looked up: {str(error) or 'the FHIR gateway is too slow'}"
+                ) from error
+        return await trio.to_thread.run_sync(self.directory.find, number)
+
+    def read_fields(self, target: str, staff: PortalStaff) -> tuple[Bytes16, str, int, PortalStaff]:
+        """Return the fields of a `PortalRead` at our own gateway."""
+        return Bytes16(self.wallet().organisation), target, self.ledger().time.now_ms() + _SIGNED_FOR_MS, staff
+
+    def signed(self, read: PortalRead) -> SignedPortalRead:
+        """Sign a read as the organisation."""
+        account = self.wallet().account
+        return SignedPortalRead(
+            read, AccountKey(account.public), account.sign(read.to_sign(self.ledger().founding.chain))
+        )
+
     async def patient(self, text: str) -> Identity:
-        """Look up a patient by number, `SYSTEM|VALUE` or pid. Raises Rejected(E_NOT_FOUND)."""
-        system, bar, value = text.strip().rpartition("|")
-        person = await trio.to_thread.run_sync(PeopleTable(self.tables).find, system if bar else self.people, value)
-        digits = value.replace(" ", "")
-        pid = person.pid if person else bytes.fromhex(digits) if re.fullmatch("[0-9a-fA-F]{32}", digits) else None
+        """Look up a patient by number, `SYSTEM|VALUE` or pid. Raises Rejected(E_NOT_FOUND), or SeveralPatients."""
+        number = TypedNumber.parse(text)
+        pid = only_one(await self.candidates(number)) or number.pid
         found = None if pid is None else await self.identity(pid)
         if found is None or found.kind != "patient":
             raise Rejected(Code.E_NOT_FOUND, "no patient has this number or id")

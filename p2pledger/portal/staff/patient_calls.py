@@ -11,11 +11,12 @@ import msgspec
 from msgspec import Meta
 from starlette.requests import Request
 
+from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.review_desk import FormNeeded, OpenReview
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.desk import DeskConsole
-from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.proxy_desk import ProxyDesk, ProxyForm, WitnessAnswer
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
@@ -110,9 +111,10 @@ class PatientCalls:
     async def _find(self, person: SignedIn, request: Request) -> object:
         body = await read_body(request, _AboutPatient)
         await self._require(_CLERKS, person, body)
-        pid = await self.desk.find(body.patient)
-        await SearchLog(self.desk.employer).add(person, body.patient, [] if pid is None else [pid])
-        return msgspec.to_builtins(await self.desk.describe(body.patient))
+        found = await self.desk.describe(body.patient)
+        shown = [found.pid] if found.pid else [one.pid for one in found.candidates]
+        await SearchLog(self.desk.employer).add(person, body.patient, [*map(bytes.fromhex, shown)])
+        return msgspec.to_builtins(found)
 
     async def _enrol(self, person: SignedIn, request: Request) -> None:
         body = await read_body(request, _AboutPatient)
@@ -190,7 +192,7 @@ class PatientCalls:
 
     async def _begin_visit(self, person: SignedIn, request: Request) -> object:
         await self._require(CLINICAL_ROLES, person, await read_body(request, _FromDevice))
-        secret, name = self.visits.begin(person)
+        secret, name = await self.visits.begin(person)
         return {"secret": secret.hex(), "code": encode((secret, name)).hex()}
 
     async def _visit_consents(self, person: SignedIn, request: Request) -> object:

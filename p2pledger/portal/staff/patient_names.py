@@ -80,6 +80,11 @@ class PatientNames:
 
         return await trio.to_thread.run_sync(read)
 
+    async def has_resource(self, pid: bytes) -> bool:
+        """Return whether the vault has a patient's Patient resource, whatever its labels."""
+        entries = (entry for manifest in self._vault.chart(pid) for entry in manifest.entries)
+        return await trio.to_thread.run_sync(lambda: any(one.resource_type == "Patient" for one in entries))
+
     async def has_records(self, pid: bytes) -> bool:
         """Return whether the vault has any record of a patient."""
         return await trio.to_thread.run_sync(lambda: next(self._vault.chart(pid), None) is not None)

@@ -127,7 +127,7 @@ class ProxyDesk:
             Bytes16(secrets.token_bytes(16)),
             operation,
             document,
-            next(iter(patient.addressee), form.patient),
+            next(iter(patient.addressee), patient.number or form.patient),
             patient.birth_date,
             next(iter(proxy.addressee), form.proxy),
             clerk,

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.client import RequestableRecords
+from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
@@ -40,7 +41,7 @@ from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSig
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import Confirmations, require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
-from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.errors import FactorNeeded, Outage, PassOnly
 from p2pledger.portal.staff.open_emergencies import Emergency, OpenEmergencies
 from p2pledger.portal.staff.organisation import Employer, console_key

@@ -3,6 +3,7 @@
 Every call is a POST or a WebSocket, because only those carry the Origin header that protects against other sites.
 """
 
+import dataclasses
 import time
 import traceback
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -22,6 +23,8 @@ from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from p2pledger.audit.csv_table import separator_for
+from p2pledger.custodian.people.naming import STAFF_SERVER, check_at_start, require_sign_in
+from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.http.health import health_routes
 from p2pledger.moved import names_of
@@ -33,7 +36,7 @@ from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCa
 from p2pledger.portal.staff.confirmation_calls import ConfirmationCalls
 from p2pledger.portal.staff.confirmations import Confirmations
 from p2pledger.portal.staff.desk import DeskConsole
-from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.errors import FactorNeeded, Outage
 from p2pledger.portal.staff.member_searches import MemberSearches
 from p2pledger.portal.staff.officer.calls import require_officer
@@ -64,6 +67,7 @@ from p2pledger.primitives.errors import (
 from p2pledger.records.vault import Vault
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.naming_wire import SignIn
 
 T = TypeVar("T")
 CLOSE_WAIT_S = 5.0
@@ -118,6 +122,12 @@ class StaffRoutes:
     portal: str | None = None
     """The URL of the patients' portal, to which the consoles' QR codes lead."""
     _doctor_limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
+
+    async def check_naming(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Raise ConfigError if this server's sign-in would give staff new identities. Start it before serving."""
+        party, tables = self.sessions.flow.party, self.sessions.employer.tables
+        check = partial(require_sign_in, tables, STAFF_SERVER, SignIn(party.issuer, party.subject_claim))
+        await check_at_start(check, task_status=task_status)
 
     def all(self, further: Mapping[str, _Call] | None = None) -> list[BaseRoute]:
         """Return the routes for `portal_app`, with `further` calls behind the same sign-in."""
@@ -325,6 +335,7 @@ def staff_routes(
     network: ChartNetwork | None = None,
 ) -> StaffRoutes:
     """Build a staff server's routes. `vaults` are the custodians' services by organisation, and `own` is our vault."""
+    employer = dataclasses.replace(employer, gateway=gateway)
     devices, network = StaffDevices(employer), network or ChartNetwork()
     store = open_session_store(employer.tables.location, employer.wallet().custodian)
     sessions = StaffSessions(flow, employer, operators, SignIns(store, flow.party.realm))

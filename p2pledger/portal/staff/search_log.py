@@ -14,9 +14,9 @@ import structlog
 import trio
 from msgspec.structs import replace
 
+from p2pledger.custodian.people.account_rows import AccountRows
 from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows
-from p2pledger.portal.staff.officer.charts import patient_number
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record, decode, encode
@@ -85,16 +85,14 @@ class SearchLog:
 
     async def page(self, subject: str, patient: str, start: int) -> dict[str, object]:
         """Return matching searches, newest first. An empty filter matches all. Raises Rejected(E_NOT_FOUND)."""
-        wanted = _list_name(subject.strip(), (await self.employer.patient(patient)).did if patient.strip() else b"")
+        pid = (await self.employer.patient(patient)).did if patient.strip() else b""
 
         def read() -> dict[str, object]:
             with self.employer.tables.reading() as rows:
-                total = _length(rows, wanted)
-                places = range(total)[::-1][start : start + PAGE]
-                return {
-                    "total": total,
-                    "rows": [self._search_json(rows, _search_at(rows, wanted, at)) for at in places],
-                }
+                total = _length(rows, wanted := _list_name(_holder(rows, subject.strip()), pid))
+                searches = [_search_at(rows, wanted, at) for at in range(total)[::-1][start : start + PAGE]]
+            numbers = self.employer.directory.references(pid for one in searches for pid in one.pids)
+            return {"total": total, "rows": [self._search_json(numbers, one) for one in searches]}
 
         return await trio.to_thread.run_sync(read)
 
@@ -110,20 +108,25 @@ class SearchLog:
                 return
             key = encode(_length(rows, _list_name("", b"")))
             rows.put(_SEARCHES, {key: encode(search)})
-            for name in {_list_name(*one) for one in product(("", search.subject), (b"", *search.pids))}:
+            for name in {_list_name(*one) for one in product(("", _holder(rows, search.subject)), (b"", *search.pids))}:
                 length = _length(rows, name)
                 rows.put(_LISTS, {name + encode(length): key})
                 rows.put(_LENGTHS, {name: encode(length + 1)})
 
-    def _search_json(self, rows: Rows, search: StaffSearch) -> dict[str, object]:
+    def _search_json(self, numbers: dict[bytes, str], search: StaffSearch) -> dict[str, object]:
         return {
             "timeMs": search.time_ms,
             "subject": search.subject,
             "name": search.name,
             "text": search.text,
             "isEmergency": search.is_emergency,
-            "patients": [patient_number(rows, self.employer.people, pid) for pid in search.pids],
+            "patients": [numbers[pid] for pid in search.pids],
         }
+
+
+def _holder(rows: Rows, subject: str) -> str:
+    """Return the name under which the searches of an account's present holder are listed."""
+    return AccountRows(rows).get(subject).names(subject)[0]
 
 
 def _list_name(subject: str, pid: bytes) -> bytes:
@@ -142,7 +145,7 @@ def _search_at(rows: Rows, name: bytes, place: int) -> StaffSearch:
 
 
 def _is_repeat(rows: Rows, search: StaffSearch) -> bool:
-    own = _list_name(search.subject, b"")
+    own = _list_name(_holder(rows, search.subject), b"")
     if not (length := _length(rows, own)):
         return False
     last = _search_at(rows, own, length - 1)

@@ -70,6 +70,7 @@ class StaffServer:
             routes = staff_routes(
                 employer, flow, options.operators, self.vaults, vault, self.doctor, portal, self.gateway, font, network
             )
+            await nursery.start(routes.check_naming)
             officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor, further = forwarded_visitor_of if options.proxied else None, routes.all(officers.all())
             app = portal_app(

@@ -20,7 +20,7 @@ from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import open_vault_session
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, tagged_hash
-from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.portal_wire import CardCheckReply, CheckCard, SignedName
 
@@ -51,17 +51,17 @@ class Visits:
     employer: Employer
     vaults: Mapping[bytes, VaultAddress]
 
-    def begin(self, person: SignedIn) -> tuple[bytes, SignedName]:
+    async def begin(self, person: SignedIn) -> tuple[bytes, SignedName]:
         """Return what a new code contains: its secret, and the clinician's name and personal group, signed."""
         wallet, chain = self.employer.wallet(), self.employer.ledger().founding.chain
-        named = (wallet.organisation, personal_group(wallet.custodian, person.subject), person.name)
+        named = (wallet.organisation, await self._group(person), person.name)
         signature = wallet.account.sign(signed_bytes(Domain.STAFF_NAME, chain, encode(named)))
         return secrets.token_bytes(16), SignedName(*named, signature)
 
     async def consents(self, person: SignedIn, secret: bytes) -> list[VisitConsent]:
         """Return the consents that were given to this person through the code with this secret. Raises Unavailable."""
         ledger, found = self.employer.ledger(), []
-        handle = personal_group(self.employer.wallet().custodian, person.subject)
+        handle = await self._group(person)
         for custodian, (name, _) in (await ledger.organisations()).items():
             consent_id, salt = consent_of_visit(secret, custodian)
             pid = await ledger.current(state_keys.consent_pid(consent_id))
@@ -71,6 +71,11 @@ class Visits:
                 problem = await self._problem(custodian, CheckCard(pid, consent_id))
                 found.append(VisitConsent(pid.hex(), name, custodian.hex(), problem))
         return found
+
+    async def _group(self, person: SignedIn) -> bytes:
+        if (employee := await self.employer.employee(person.subject)) is None:
+            raise Rejected(Code.E_ROLE, "you have no current role on the staff list")
+        return personal_group(self.employer.wallet().custodian, employee.original_names[0])
 
     async def _problem(self, custodian: bytes, check: CheckCard) -> str | None:
         """Return why the chart cannot be opened yet, or None once the custodian's vault has the consent card.

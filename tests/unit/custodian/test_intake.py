@@ -142,3 +142,12 @@ async def test_what_another_program_of_the_house_commits_meanwhile_stays(
         with pytest.raises(Rejected):
             await service.take_in(data, [("a", PID)])
         assert [one.resource_id for one in await service.take_in(data, [("a", PID)])] == ["a", "x"]
+
+
+async def test_a_patient_resource_does_not_take_a_number_from_somebody_else(hospital: StagedCustodian) -> None:
+    hospital.ward.chain.register("other", "patient", BERG, "Berg")
+    hospital.ward.chain.tick()
+    async with hospital.open() as service:
+        for name, pid in (("a", PID), ("b", id16("other"))):
+            await service.take_in(together(patient(name, "1")), [(name, pid)])
+        assert await service.person("urn:mrn", "1") == (id16("Berg"), PID)

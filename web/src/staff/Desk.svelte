@@ -15,12 +15,19 @@
   import { Declined, type Me, ask } from './server'
   import { told } from './words'
 
-  interface Found { number: string; state: 'unknown' | 'unclaimed' | 'claimed'; hasCodes: boolean; mayRecover: boolean; addressee: string[]; birthDate: string | null }
+  interface Candidate { pid: string; system: string; number: string; name: string | null; birthDate: string | null }
+  /** `key` names exactly this patient in further calls. */
+  interface Found { key: string; pid: string | null; number: string; state: 'unknown' | 'several' | 'unclaimed' | 'claimed'; hasCodes: boolean; mayRecover: boolean; addressee: string[]; birthDate: string | null; candidates: Candidate[]; systems: string[] }
   interface Drafted { codes: string[]; expiresMs: number | null; draft: string }
 
   const { me, ledger, persona }: { me: Me; ledger: Ledger; persona: Persona } = $props()
   const call = <T,>(name: string, body: object) => ask<T>(`desk/${name}`, { account: hex(persona.account), ...body })
-  const describe = async (number: string): Promise<Found> => ({ ...(await call<Found>('find', { patient: number })), number })
+
+  async function describe(text: string): Promise<Found> {
+    const patient = await call<Found>('find', { patient: text })
+    return { ...patient, key: patient.pid ?? text, number: patient.number ?? text.split('|').at(-1)! }
+  }
+  const show = async (text: string) => (found = await describe(text))
 
   let typed = $state('')
   let repeated = $state('')
@@ -37,19 +44,19 @@
 
   /** Without a name to compare, a typing mistake would hand over somebody else's record. */
   function requireChecked({ addressee, number }: Found) {
-    if (!addressee.length && repeated.trim() !== number) throw new Declined(400, told.desk.differ)
+    if (!addressee.length && ![number, typed.trim()].includes(repeated.trim())) throw new Declined(400, told.desk.differ)
   }
 
   async function issue(patient: Found, kind: 'claim' | 'recovery') {
     requireChecked(patient)
-    if (patient.state === 'unknown') await call('enrol', { patient: patient.number })
-    const drafted = await call<Drafted>('draft', { patient: patient.number, kind })
+    if (patient.state === 'unknown') await call('enrol', { patient: patient.key })
+    const drafted = await call<Drafted>('draft', { patient: patient.key, kind })
     await call('issue', { draft: drafted.draft, signature: hex(await persona.sign(unhex(JSON.parse(drafted.draft).body))) })
     if (found === patient) issued = drafted // Never show a code under the next patient's name.
   }
 
   async function admit(patient: Found) {
-    await call('admit', { patient: patient.number, slip })
+    await call('admit', { patient: patient.key, slip })
     if (found === patient) hasJoined = true
   }
 
@@ -57,7 +64,7 @@
   async function watch() {
     const patient = found
     if (!patient || !issued?.expiresMs || hasJoined) return
-    const now = await describe(patient.number).catch(() => null)
+    const now = await describe(patient.key).catch(() => null)
     if (found === patient && now?.state === 'claimed') hasJoined = true
   }
   onMount(() => repeat(2000, watch))
@@ -81,22 +88,45 @@
   {/if}
 {/snippet}
 
+{#snippet newPatient(systems: string[])}
+  {#each systems as system (system)}
+    <Job action={systems.length > 1 ? told.desk.newIn(system) : told.desk.newPatient(typed.trim())} tone="plain" work={() => show(`${system}|${typed.trim()}`)} />
+  {/each}
+{/snippet}
+
 {#if !found}
   <Title text={told.nav.desk} lead={told.desk.lead} />
-  <Job action={told.desk.find} work={async () => (found = await describe(typed.trim()))}>
+  <Job action={told.desk.find} work={() => show(typed.trim())}>
     <label class="field">{told.fields.patientId} <input required autocomplete="off" maxlength="512" bind:value={typed} /></label>
   </Job>
   <Duplicates {persona} />
   <DeskWitness {persona} />
+{:else if found.state === 'several' || (found.state === 'unknown' && found.systems.length > 1)}
+  <Title text={told.desk.patient(found.number)} lead={found.candidates.length ? told.desk.several : told.desk.unknown} />
+  {#each found.candidates as one (one.pid)}
+    <section class="card" aria-label={one.name ?? one.number}>
+      <dl class="facts">
+        <dt>{told.fields.name}</dt><dd><strong>{one.name ?? told.desk.duplicates.unknown}</strong></dd>
+        <dt>{told.fields.birthDate}</dt><dd>{one.birthDate ? dateText(one.birthDate) : told.desk.duplicates.unknown}</dd>
+        <dt>{told.fields.number}</dt><dd>{one.number}</dd>
+        {#if one.system}<dt>{told.desk.foundIn}</dt><dd>{one.system}</dd>{/if}
+      </dl>
+      <Job action={told.desk.choose} work={() => show(one.pid)} />
+    </section>
+  {/each}
+  {@render newPatient(found.systems)}
+  <p class="actions"><button onclick={clear}>{told.desk.next}</button></p>
 {:else}
   {@const patient = found}
+  {@const isOtherNumber = patient.pid && patient.systems.length && patient.number !== typed.trim() && !issued}
   <Title text={patient.addressee[0] ?? told.desk.patient(patient.number)} />
   <dl class="facts card">
     <dt>{told.fields.number}</dt><dd>{patient.number}</dd>
     {#if patient.birthDate}<dt>{told.fields.birthDate}</dt><dd>{dateText(patient.birthDate)}</dd>{/if}
     {#if patient.addressee.length > 1}<dt>{told.desk.address}</dt><dd>{patient.addressee.slice(1).join(', ')}</dd>{/if}
-    <dt>{told.desk.portal}</dt><dd>{told.desk.states[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : patient.state]}</dd>
+    <dt>{told.desk.portal}</dt><dd>{told.desk.states[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : found.state]}</dd>
   </dl>
+  {#if isOtherNumber}<p class="note info">{told.desk.otherNumber(typed.trim())}</p>{/if}
   {#if hasJoined}
     <p class="note success" role="status">{told.desk.joined}</p>
   {:else if issued}
@@ -122,6 +152,7 @@
       {@render lostPhone(patient)}
     {/if}
   {/if}
-  {#if patient.state !== 'unknown' && !issued && !hasJoined}<DeskProxies {me} {ledger} {persona} number={patient.number} />{/if}
+  {#if patient.state !== 'unknown' && !issued && !hasJoined}<DeskProxies {me} {ledger} {persona} number={patient.key} />{/if}
+  {#if isOtherNumber}{@render newPatient(patient.systems)}{/if}
   <p class="actions"><button class:solid={hasJoined} onclick={clear}>{told.desk.next}</button></p>
 {/if}

@@ -10,7 +10,7 @@ import { type Link } from './whole-chart.svelte'
 import { told } from './words'
 
 /** Searching for `key` finds exactly this patient. */
-export interface Match { key: string; number: string | null; patient: Json }
+export interface Match { key: string; number: string | null; patient: Json; aliases?: string[] }
 export interface Found { exact: Place | null; hospitals?: Member[]; links?: Link[]; matches: Match[]; isComplete: boolean }
 
 const MATCHES_MAX = 20
@@ -38,7 +38,8 @@ export async function findPatient(reader: Reader, typed: string): Promise<Found>
   if (status !== 200 && status !== 403) throw new Declined(status, told.charts.searchFailed(String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')))
   const resources = resourcesOf(body)
   const matches = resources.filter((one) => one.resourceType === 'Patient').map((patient) => ({ key: `${found.gatewaySystem}|${patient.id}`, number: identityOf(patient).number, patient }))
-  return { exact: null, matches: [...matches, ...found.matches], isComplete: found.isComplete && !nextOf(body) && matches.length === resources.length }
+  const further = found.matches.filter((one) => !matches.some(({ key }) => one.aliases?.includes(key)))
+  return { exact: null, matches: [...matches, ...further], isComplete: found.isComplete && !nextOf(body) && matches.length === resources.length }
 }
 
 /** Find the charts on an emergency card, whose QR code has the patient's ids at all of her hospitals. */

@@ -27,7 +27,6 @@ from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import PersonKeys
 
 _log = structlog.get_logger()
@@ -46,7 +45,7 @@ class LateReports:
     staff_keys: StaffKeys
     decisions: Decisions
     issuer: str
-    """The identity provider under which the staff's keys are derived."""
+    """The staff's identity provider."""
 
     async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
         """Journal a late report of an access whose records were shown. `is_shown` is that of the new entry."""
@@ -77,11 +76,12 @@ class LateReports:
 
     async def _reader(self, entry: JournalEntry) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if they cannot send."""
-        named = entry.reader or await self._registered_reader(entry.transaction.body.sender)
-        if named is None or await self._is_suspended(named):
+        found = await self._sender(entry)
+        if found is None or await self._standing(found[1]) is Code.E_SUSPENDED:
             return None
+        named, keys = found
         caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
-        reader, keys = await self._roles(caller), self.staff_keys.of(named.issuer, named.subject)
+        reader = await self._roles(caller)
         if reader is None and await self._standing(keys) is Code.E_UNKNOWN_ACTOR:
             return None
         operation = operation_of(entry.transaction)
@@ -89,12 +89,18 @@ class LateReports:
         cosigner = self.directory.cosigner(named.subject) if may_cosign else None
         return replace(_requester(keys, operation), cosigner=cosigner, caller=caller)
 
-    async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
-        """Ask the custodian service who owns a key, because the journals of release 0.2.0 do not record it."""
-        subject = await self.directory.custodian.staff_subject(account)
-        if subject is None or self.staff_keys.of(self.issuer, subject).account != account:
+    async def _sender(self, entry: JournalEntry) -> tuple[JournalledReader, PersonKeys] | None:
+        """Return who signed an entry. They may have been renamed, and the journals of release 0.2.0 name nobody."""
+        account, named = entry.transaction.body.sender, entry.reader
+        if named is not None and (keys := await self._keys(named)).account == account:
+            return named, keys
+        if (subject := await self.directory.custodian.staff_subject(account)) is None:
             return None
-        return JournalledReader(self.issuer, subject, is_service=False)
+        named = JournalledReader(self.issuer, subject, is_service=named is not None and named.is_service)
+        return (named, keys) if (keys := await self._keys(named)).account == account else None
+
+    async def _keys(self, named: JournalledReader) -> PersonKeys:
+        return self.staff_keys.of(*await self.directory.key_names(named.issuer, named.subject))
 
     async def _roles(self, caller: Bearer) -> Reader | None:
         """Return what the staff list says about a reader now, or None if it no longer has them."""
@@ -104,9 +110,6 @@ class LateReports:
             if failure.fault is not NOT_ENROLLED:
                 raise
             return None
-
-    async def _is_suspended(self, named: JournalledReader) -> bool:
-        return await self._standing(self.staff_keys.of(named.issuer, named.subject)) is Code.E_SUSPENDED
 
     async def _standing(self, keys: PersonKeys) -> Code:
         """Return OK for a registered and active reader, and otherwise the custodian service's refusal code."""

@@ -4,7 +4,7 @@ import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 from typing import Annotated, Literal
 
 import trio
@@ -22,7 +22,6 @@ from p2pledger.health.access.log import LogLine
 from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.errors import Outage
-from p2pledger.portal.staff.officer.charts import patient_number
 from p2pledger.portal.staff.officer.log_follower import LogFollower
 from p2pledger.portal.staff.officer.log_index import LogFilter, Progress
 from p2pledger.portal.staff.organisation import Employer
@@ -141,27 +140,26 @@ class AccessLog:
             names = {person: one.name for person, one in StaffNames(employer.tables).of(credentials).items()}
             if credentials.keys() - names.keys():
                 names = self._subjects(custodian.organisation) | names
-            with employer.tables.reading() as tables:
-                number_of = cache(partial(patient_number, tables, employer.people))
-                for line in lines:
-                    person = staff_in(line)
-                    yield LogRow(
-                        pid=line.pid.hex(),
-                        sequence=line.sequence,
-                        access=line.access_id.hex(),
-                        time_ms=line.time_ms,
-                        patient=number_of(line.pid),
-                        reader=_reader(line, names, language),
-                        role=", ".join(roles_at(credentials[person], line)) if person else "",
-                        organisation=""
-                        if line.decision == Code.E_UNKNOWN_ACTOR
-                        else organisations.get(line.organisation, line.organisation.hex()),
-                        purpose=document_terms.purpose(language, line.purpose),
-                        outcome=_outcome(line),
-                        why=_explanation(line, language),
-                        records=0 if line.compartments == (NO_RECORD,) else line.n_records,
-                        classes=classes_in(line, custodian),
-                    )
+            numbers = employer.directory.references(line.pid for line in lines)
+            for line in lines:
+                person = staff_in(line)
+                yield LogRow(
+                    pid=line.pid.hex(),
+                    sequence=line.sequence,
+                    access=line.access_id.hex(),
+                    time_ms=line.time_ms,
+                    patient=numbers[line.pid],
+                    reader=_reader(line, names, language),
+                    role=", ".join(roles_at(credentials[person], line)) if person else "",
+                    organisation=""
+                    if line.decision == Code.E_UNKNOWN_ACTOR
+                    else organisations.get(line.organisation, line.organisation.hex()),
+                    purpose=document_terms.purpose(language, line.purpose),
+                    outcome=_outcome(line),
+                    why=_explanation(line, language),
+                    records=0 if line.compartments == (NO_RECORD,) else line.n_records,
+                    classes=classes_in(line, custodian),
+                )
 
         return await trio.to_thread.run_sync(lambda: list(described()))
 

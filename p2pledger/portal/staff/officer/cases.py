@@ -18,7 +18,7 @@ from p2pledger.health.records.commitments import commit
 from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.officer.access_log import AccessLog, LogRow
-from p2pledger.portal.staff.officer.charts import patient_name, record_titles
+from p2pledger.portal.staff.officer.charts import record_titles
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import Bytes32
 from p2pledger.records.vault import Vault
@@ -41,6 +41,7 @@ class Case(Struct, frozen=True, rename="camel"):
     subject: str | None
     """The reader's account at our identity provider, if the reader is one of our staff."""
     patient_name: str | None
+    birth_date: str | None
     records: list[str]
     """The records that were accessed, according to an emergency's access statement or to our gateway or vault."""
     reason: str | None
@@ -73,10 +74,12 @@ class Cases:
             requested = record_titles(manifests, scope.records) if scope and row.records else []
             stored = None if review is None else tables.get(_FINDINGS, review.note_commit)
             findings = None if stored is None else decode(Findings, stored, ROW_BYTES_MAX)
+            label = self.log.employer.directory.label(line.pid, self.vault)
             return Case(
                 row=row,
                 subject=subjects_by_id(tables).get(person[1]) if (person := staff_in(line)) else None,
-                patient_name=patient_name(self.vault, manifests),
+                patient_name=label.name,
+                birth_date=label.born,
                 records=self._shown_by_gateway(line) or requested,
                 reason=statement.reason if statement else None,
                 verdict=review.verdict if review else None,

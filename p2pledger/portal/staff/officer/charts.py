@@ -1,26 +1,10 @@
-"""Describe a chart's patient and records for a privacy officer, without showing the records' contents."""
+"""Describe a chart's records for a privacy officer, without showing the records' contents."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
-from p2pledger.custodian.claim_letter import addressee_of
-from p2pledger.custodian.patient_resource import patient_resource
-from p2pledger.custodian.service.database import Rows
-from p2pledger.custodian.service.patient_index import IndexRows
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.manifest import Manifest, ManifestEntry
-from p2pledger.records.vault import Vault
-
-
-def patient_number(rows: Rows, system: str, pid: bytes) -> str:
-    """Return the patient's number in this system, or else another identifier, or else the id on the chain."""
-    index = IndexRows(rows)
-    return index.name(system, pid) or next(map("|".join, reversed(index.identifiers(pid))), pid.hex())
-
-
-def patient_name(vault: Vault, manifests: Sequence[Manifest]) -> str | None:
-    """Return the name in the chart's Patient resource, if the vault has one. This call blocks."""
-    return next(iter(addressee_of({"name": patient_resource(vault, manifests).get("name")})), None)
 
 
 def record_titles(manifests: Iterable[Manifest], refs: Iterable[RecordRef]) -> list[str]:

@@ -1,6 +1,6 @@
 """Describe a patient's request for a correction to the privacy officer."""
 
-from p2pledger.portal.staff.officer.charts import patient_name, patient_number, record_titles
+from p2pledger.portal.staff.officer.charts import record_titles
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.records.vault import Vault
 from p2pledger.vault.rights_wire import CorrectionRequest
@@ -12,15 +12,15 @@ def describe_correction(employer: Employer, vault: Vault, request: CorrectionReq
     A record in the vault is looked up in her own chart alone. Its title, and any other record's name, are her words.
     """
     manifests, record = list(vault.chart(request.pid)), request.record
-    with employer.tables.reading() as rows:
-        number = patient_number(rows, employer.people, request.pid)
-        proxy = request.proxy and patient_number(rows, employer.people, request.proxy)
+    label = employer.directory.label(request.pid, vault)
+    proxy = request.proxy and employer.directory.references([request.proxy])[request.proxy]
     return {
         "pid": request.pid.hex(),
         "id": request.id.hex(),
         "text": request.text,
-        "patient": number,
-        "patientName": patient_name(vault, manifests),
+        "patient": label.number,
+        "patientName": label.name,
+        "birthDate": label.born,
         "proxy": proxy,
         "title": record.title,
         "record": record.name if record.stored is None else record_titles(manifests, [record.stored])[0],

@@ -14,7 +14,7 @@ from p2pledger.custodian.ingest.commit import register_holders
 from p2pledger.custodian.service.erasure_letters import ErasureLetters, erasure_of
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.health.vocabulary import ErasureBasis
-from p2pledger.portal.staff.officer.charts import patient_name, patient_number, record_titles
+from p2pledger.portal.staff.officer.charts import record_titles
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
@@ -28,6 +28,7 @@ class Deletion(Struct, frozen=True, rename="camel"):
 
     patient: str
     patient_name: str | None
+    birth_date: str | None
     is_ours: bool
     """False if the organisation only holds replicas of the records."""
     records: list[str] | None
@@ -60,14 +61,12 @@ class Deletions:
 
         def described() -> Deletion:
             manifests, letter = list(self.vault.chart(erasure.request.pid)), letters.of(erasure)
-            with tables.reading() as rows:
-                number, officer = (
-                    patient_number(rows, self.employer.people, erasure.request.pid),
-                    rows.get(_DECIDERS, erase_id),
-                )
+            label = self.employer.directory.label(erasure.request.pid, self.vault)
+            officer = tables.get(_DECIDERS, erase_id)
             return Deletion(
-                patient=number,
-                patient_name=patient_name(self.vault, manifests),
+                patient=label.number,
+                patient_name=label.name,
+                birth_date=label.born,
                 is_ours=erasure.custodian == own,
                 records=None if letter is None else record_titles(manifests, letter.refs),
                 remaining_copies=0 if letter is None else len(decider.remaining_copies(letter)),

@@ -24,10 +24,10 @@
   {#await fetchCases([which, ...further])}
     <p role="status">{words.working}</p>
   {:then cases}
-    {@const { row, patientName, reason, verdict, findings, reviewer } = cases[0]!}
+    {@const { row, patientName, birthDate, reason, verdict, findings, reviewer } = cases[0]!}
     {@const records = recordLinesOf(cases, (one) => `${shown.moment(one.timeMs)} · ${recordsOf(one)}`)}
     <dl class="facts">
-      <dt>{told.fields.patient}</dt><dd><strong>{patientOf(row.patient, patientName)}</strong></dd>
+      <dt>{told.fields.patient}</dt><dd><strong>{patientOf(row.patient, patientName, birthDate)}</strong></dd>
       <dt>{told.fields.reader}</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
       <dt>{told.fields.when}</dt><dd>{shown.moment(row.timeMs)}</dd>
       <dt>{told.fields.purpose}</dt><dd>{row.purpose}</dd>

@@ -33,7 +33,7 @@
     <div>
       <dl class="facts">
         <dt>{told.fields.patient}</dt>
-        <dd><strong>{patientOf(correction.patient, correction.patientName)}</strong></dd>
+        <dd><strong>{patientOf(correction.patient, correction.patientName, correction.birthDate)}</strong></dd>
         <dt>{sentences.record}</dt>
         <dd>{correction.record}</dd>
         <dt>{sentences.title}</dt>

@@ -46,8 +46,8 @@
 
 {#await loading}
   <p role="status">{words.working}</p>
-{:then { patient, patientName, isOurs, records, remainingCopies, decidedBy, isInterrupted }}
-  <p>{told.fields.patient}: <strong>{patientOf(patient, patientName)}</strong></p>
+{:then { patient, patientName, birthDate, isOurs, records, remainingCopies, decidedBy, isInterrupted }}
+  <p>{told.fields.patient}: <strong>{patientOf(patient, patientName, birthDate)}</strong></p>
   {#if deletion.status === 'requested'}
     <div class="grid">
       <div>

@@ -1,0 +1,147 @@
+"""Objections, blocks and logs stay with their people when a server moves or an account changes its name."""
+
+import dataclasses
+from contextlib import asynccontextmanager
+
+import httpx2
+import pytest
+import trio
+from msgspec.structs import replace
+
+from p2pledger.custodian.people.checks import check_people
+from p2pledger.custodian.people.staff_records import enrolment_of
+from p2pledger.demo.gateway import served
+from p2pledger.demo.issuer import Issuer
+from p2pledger.demo.r4_server import BASE, R4Server
+from p2pledger.gateway.serve import public_app
+from p2pledger.gateway.wiring import open_gateway
+from p2pledger.health.consent.blocks import ReaderBlock
+from p2pledger.primitives.errors import ConfigError
+from tests.unit.gateway.enrolling import MRN, hospital_in, peer_activity, person
+from tests.unit.gateway.place import AUDIENCE, observation
+
+pytestmark = pytest.mark.slow
+
+
+def changed(place, section, **values):
+    config = place.setup.config
+    return dataclasses.replace(
+        place.setup, config=replace(config, **{section: replace(getattr(config, section), **values)})
+    )
+
+
+@asynccontextmanager
+async def restarted(setup):
+    """Yield a function that returns the status of a search, or the reason why the gateway refuses to start."""
+    async with open_gateway(setup) as running:
+        try:
+            await running.directory.naming.require()
+        except ConfigError as error:
+            yield str(error)
+            return
+        http = httpx2.AsyncClient(transport=httpx2.ASGITransport(public_app(setup, running)))
+
+        async def status(patient, token):
+            url = f"{setup.config.base}/Observation?patient={patient}"
+            return (await http.get(url, headers={"Authorization": f"Bearer {token}"})).status_code
+
+        yield status
+
+
+async def naming(hospital, *words, expect=0):
+    return await hospital.command("naming", *words, "--home", hospital.place.home.layout.root, expect=expect)
+
+
+def did_of(place, subject):
+    with place.tables.reading() as rows:
+        return enrolment_of(rows, subject).did
+
+
+async def block_weber(place):
+    ann, _ = place.patient("ann", observation("a")), place.patient("ben", observation("b"))
+    assert (await place.get("Observation?patient=ben")).status_code == 200
+    place.submit(ann, ReaderBlock(bytes(16), ann.did, "patient", "person", did_of(place, "dr-weber"), 2**50))
+
+
+async def test_an_objection_survives_a_move_of_the_server_with_or_without_its_ids(tmp_path, monkeypatch):
+    async with hospital_in(tmp_path, monkeypatch) as hospital, trio.open_nursery() as nursery:
+        place, other = hospital.place, R4Server()
+        hospital.has("ann", "ben")
+        await hospital.directory("object", "ann", *hospital.form())
+        old, token = place.setup.people, place.issuer.token("dr-weber", "user/*.rs")
+        for name, number in (("ann", "ben"), ("ben", "ann")):
+            other.put(person(number) | {"id": name}), other.put(peer_activity(name))
+        moved, renumbered = [await served(nursery, one.app()) + BASE for one in (place.behind, other)]
+
+        async with restarted(changed(place, "overlay", upstream=moved)) as refusal:
+            assert f'overlay.people = "{old}"' in refusal
+        async with restarted(changed(place, "overlay", upstream=moved, people=old)) as status:
+            assert [await status(name, token) for name in ("ann", "ben")] == [403, 200]
+        async with restarted(changed(place, "overlay", upstream=renumbered, people=old)) as refusal:
+            assert "2 of 2 known patient ids" in refusal
+        await naming(hospital, "add-server", renumbered, "--record-numbers", MRN)
+        async with restarted(changed(place, "overlay", upstream=renumbered)) as status:
+            assert [await status(name, token) for name in ("ann", "ben")] == [200, 403]
+        assert len(hospital.log("ann")) == 2 and renumbered in (await naming(hospital, "show")).stdout
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_doctor_keeps_identity_and_block_at_a_new_provider(tmp_path, monkeypatch):
+    async with hospital_in(tmp_path, monkeypatch) as hospital, trio.open_nursery() as nursery:
+        place = hospital.place
+        await block_weber(place)
+        did, issuer = did_of(place, "dr-weber"), Issuer(AUDIENCE, place.setup.now_s)
+        issuer.url = await served(nursery, issuer.app())
+        setup = changed(place, "tokens", issuer=issuer.url, subject_claim="oid")
+        async with restarted(setup) as refusal:
+            assert "naming sign-in" in refusal
+        for new, status in (("#N/A", 2), ("0f-1", 0)):
+            (table := tmp_path / "accounts.csv").write_text(f"old,new\ndr-weber,{new}\n")
+            await naming(
+                hospital,
+                "sign-in",
+                "--issuer",
+                issuer.url,
+                "--subject-claim",
+                "oid",
+                "--accounts",
+                table,
+                expect=status,
+            )
+        place.staff("0f-1,physician,")
+        async with restarted(setup) as status:
+            assert [await status(name, issuer.token("x", "user/*.rs", oid="0f-1")) for name in ("ann", "ben")] == [
+                403,
+                200,
+            ]
+        assert did_of(place, "0f-1") == did
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_renamed_doctor_stays_blocked_and_the_next_holder_of_the_name_is_not(tmp_path, monkeypatch):
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        place = hospital.place
+
+        async def statuses(who):
+            place.chain.now_ms += 61_000
+            place.chain.tick()
+            return [(await place.get(f"Observation?patient={name}", who)).status_code for name in ("ann", "ben")]
+
+        async def findings():
+            return [one.reason for one in (await check_people(place.home, None, place.chain.now_ms)).findings]
+
+        await block_weber(place)
+        did = did_of(place, "dr-weber")
+        (place.home.layout.root / "staff.csv").symlink_to(place.folder / "staff.csv")
+        await naming(hospital, "rename", "dr-weber", "dr-rossi")
+        place.staff("dr-weber,physician,", "dr-rossi,physician,")
+        assert (await statuses("dr-rossi"), await statuses("dr-weber")) == ([403, 200], [403, 403])
+        assert "no access" in (await findings())[0] and "IN DOUBT" in (await naming(hospital, "accounts")).stdout
+        await naming(hospital, "retire", "dr-weber")
+        assert (await statuses("dr-weber"), await findings()) == ([200, 200], [])
+        assert did_of(place, "dr-rossi") == did != did_of(place, "dr-weber")
+
+        with monkeypatch.context() as release_0_4_0:  # It derives the keys from the name in the token.
+            release_0_4_0.setattr(place.running.directory, "naming", None)
+            assert (await statuses("dr-rossi"), await statuses("dr-weber")) == ([403, 200], [403, 403])
+        assert await statuses("dr-rossi") == [403, 200] and did_of(place, "dr-rossi") == did
