@@ -261,5 +261,7 @@ class Admission:
                 self._admit(transaction, now, steps_of(application, (transaction,)) if is_any_metered else 0)
                 refusals.append(None)
             except Rejected as refusal:
-                refusals.append(refusal.with_traceback(None))  # The traceback would form a cycle with this list.
+                # Any traceback would form a cycle through the `Answer`, which the garbage collector does not track.
+                refusal.__cause__ = refusal.__context__ = None
+                refusals.append(refusal.with_traceback(None))
         return Answer(event.ticket, refusals)

@@ -21,6 +21,7 @@ from p2pledger.sim.references import build_workload, fingerprint, name_workload
 from p2pledger.sim.script import AtTime, timed
 from p2pledger.sim.script_runner import ScriptError
 from p2pledger.sim.steps import LARGEST, Choices, Step
+from p2pledger.sim.untraced import untraced_by_hypothesis
 from p2pledger.sim.workload import EXTRA_ROUNDS_MAX, CallCounts, Workload, first_rules_of
 from p2pledger.sim.world import SHIFT_MS, World
 
@@ -96,9 +97,12 @@ def run_plan(
     plan = replace(plan, rules=plan.rules or first_rules_of(used))
     world = None
     try:
-        world = plan.world(log, used)
-        _run(world, plan)
+        with untraced_by_hypothesis():
+            world = plan.world(log, used)
+            _run(world, plan)
         demands(world)
+        if plan.begins_after_setup:
+            world.check_reached(may_be_lost=bool(plan.rounds) or plan.steps is not None)
         world.check_lines()
         if used.is_modelled:
             world.observer.demand_judged()
@@ -155,15 +159,17 @@ def _spelt_out(plan: Plan, world: World) -> list[Plan]:
     The first usually repeats the run. The second only resembles it, because the faults draw no random numbers.
     """
     recording = world.recording
-    end = AtTime(world.now + SHIFT_MS if recording.healed_ms is None else recording.healed_ms)
+    end = AtTime((world.now + SHIFT_MS if recording.healed_ms is None else recording.healed_ms) - world.began_ms)
     if plan.steps is None:
+        plan = replace(plan, steps_include_setup=not plan.begins_after_setup)
         plan = replace(plan, steps=tuple(recording.steps), probes=tuple(recording.probes), script=(*plan.script, end))
     else:
         plan = replace(plan, steps=(*map(_resolved, plan.steps, recording.steps), *plan.steps[len(recording.steps) :]))
     calm = replace(plan.faults, crash=0.0, crash_aimed=0.0, disk=0.0, disk_full=0.0, partition=0.0, isolate=0.0)
     if calm == plan.faults or plan.mishaps:
         return [plan]
-    return [plan, replace(plan, faults=calm, script=(*timed(recording.actions), end))]
+    actions = [(at_ms - world.began_ms, action) for at_ms, action in recording.actions if at_ms >= world.began_ms]
+    return [plan, replace(plan, faults=calm, script=(*timed(actions), end))]
 
 
 def _resolved(given: Step, drawn: Step) -> Step:
@@ -180,7 +186,7 @@ def go_through_faults(world: World, rounds: int = 400, heights: int = 20, change
     wanted, steps = list(changes), world.recording.steps
     for round_ in range(rounds):
         _propose_change(world, wanted, round_)
-        keep = partial(_keep_step, steps, world.now, round_)
+        keep = partial(_keep_step, steps, world.now - world.began_ms, round_)
         world.random.record(partial(world.workload.submit, world, round_), keep)
         world.run_until(world.now + world.random.randint(5, 120))
         if round_ % 20 == 0:
@@ -199,7 +205,7 @@ def _replay_steps(world: World, steps: Sequence[Step], changes: Sequence[Members
     """Like `go_through_faults`, but with the given submissions."""
     wanted = list(changes)
     for step in steps:
-        world.run_until(step.at_ms)
+        world.run_until(world.began_ms + step.at_ms)
         _propose_change(world, wanted, step.round)
         submit = partial(world.random.replay, partial(world.workload.submit, world, step.round), step)
         world.random.record(submit, partial(_keep_step, world.recording.steps, step.at_ms, step.round))

@@ -1,4 +1,4 @@
-"""Run a deployed contract or policy in the simulator: the members vote it in amid the faults, and then use it.
+"""Run a deployed contract or policy in the simulator: the members vote it in, and then use it.
 
 A run fails if a call ends with a fault, such as a division by zero, if an action is called but never succeeds, or if
 no call is made at all. It also fails for everything that fails any other workload.
@@ -9,10 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, get_args
 
-from msgspec.structs import replace
-
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.chain.genesis import OrganisationKind, Parameters
+from p2pledger.chain.genesis import OrganisationKind
 from p2pledger.contracts import Id
 from p2pledger.contracts.arguments import encode_arguments, with_field_names
 from p2pledger.contracts.program import Program
@@ -25,10 +23,12 @@ from p2pledger.health.deployed.changes import Deploy
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.rules import four, three
+from p2pledger.sim.consortium import organisation
 from p2pledger.sim.deployed.people import People
 from p2pledger.sim.deployed.programs import DEFAULT_NAME, Programs
 from p2pledger.sim.deployed.report import ContractNotation
 from p2pledger.sim.deployed.results import Results, has_calls
+from p2pledger.sim.deployed.typed_calls import TypedCall
 from p2pledger.sim.failure import CheckFailed
 from p2pledger.sim.history import History, Request
 from p2pledger.sim.people import AccessAttempt, Participant
@@ -38,7 +38,7 @@ from p2pledger.sim.workload import CallCounts, Workload
 from p2pledger.sim.world import World
 from p2pledger.state.view import StateView
 
-__all__ = ["AccessAttempt", "ContractWorkload", "Participant"]
+__all__ = ["AccessAttempt", "ContractWorkload", "Participant", "TypedCall"]
 
 NAME = DEFAULT_NAME
 NOTICE_MS = 200
@@ -48,7 +48,8 @@ _SETUP_HEIGHTS = 4
 """The blocks that it takes to register the people, and again to vote in each further program."""
 _AGAIN_EVERY = 4
 """The number of rounds after which a person's missing registration, credential or consent is sent again."""
-_REFUSALS_MAX = 2**40
+_SETUP_ROUND_MS = 100
+_SETUP_ROUNDS_MAX = 1_000
 
 
 class ContractWorkload(Workload):
@@ -76,7 +77,7 @@ class ContractWorkload(Workload):
         `kinds` are those of the first members, such as `["hospital", "insurer"]`. The others are hospitals.
 
         `people` are registered before the first call. Each patient consents to everything, so that the policies alone
-        decide who reads. The chain's limit on a person's refusals is lifted.
+        decide who reads.
 
         `contracts` and `policies` are further sources by name, which are deployed before and after `source`. Write
         their actions and tables as `name.action` and `name.table`.
@@ -101,11 +102,14 @@ class ContractWorkload(Workload):
         if extra := bool(people) + len(self.__programs.deploys) - 1:
             self.setup_heights = extra * _SETUP_HEIGHTS
         self._members: list[Id] = []
+        self.__expected_nodes: set[int] = set()
+        self.__history = History()
         self.__reset()
 
     def __reset(self) -> None:
         self.__is_deployed, self.__has_people = False, not self.__people.by_name
-        self.__call_rounds = 0
+        self.__call_rounds = self.__turned_away = 0
+        self.__is_locked_out = False
         self.__sent: dict[Record, int] = {}
         """The round in which each step of the people's setup was last sent."""
         self.__results.begin()
@@ -136,9 +140,12 @@ class ContractWorkload(Workload):
             raise InvalidInput(unknown("purpose", purpose, get_args(Purpose)))
         return AccessAttempt(patient, purpose, records, is_sensitive, tuple(cosigners))
 
-    def member(self, index: int) -> Id:
-        """Return the id of a member."""
-        return self._members[index]
+    def member(self, index: int, nodes: int = 4) -> Id:
+        """Return the id of a member. Ids depend on the number of `nodes`, so pass it if the run has not begun."""
+        if self._members:
+            return self._members[index]
+        self.__expected_nodes.add(nodes)
+        return Id(sorted(map(organisation, range(nodes)))[index])
 
     def person(self, name: str) -> Id:
         """Return the id of a person."""
@@ -161,22 +168,41 @@ class ContractWorkload(Workload):
 
     # For the simulator
 
-    def chain_parameters(self, drawn: Parameters) -> Parameters:
-        """Lift the limit on a person's refusals, because a run packs the calls of many hours into seconds."""
-        return replace(drawn, refusals_max=_REFUSALS_MAX) if self.__people.by_name else drawn
-
     def begin(self, world: World) -> None:
         """Note the ids of the members and people. An override must call this method."""
         if len(self.founder_kinds) > world.n:
             raise ScriptError(f"the workload has kinds for {len(self.founder_kinds)} members, the run only {world.n}")
+        if self.__expected_nodes - {world.n}:
+            raise ScriptError(f"this run has {world.n} nodes: before it begins, write member(index, nodes={world.n})")
         self.__reset()
+        self.__history = world.history
         self.__people.begin(world)
         cards, names = world.consortium.founding.genesis.cards, self.__notation.names
         self._members = [Id(card.organisation) for card in cards]
         for index, card in enumerate(cards):
             names[card.organisation] = names[card.account] = f"member {index}"
+            self.__notation.senders[card.account] = index
         for name in self.__people.by_name:
             names[self.__people.id(name)] = names[self.__people.key(name).public] = name
+            self.__notation.senders[self.__people.key(name).public] = name
+
+    def prepare_chain(self, world: World) -> None:
+        """Register the people and vote the programs in, and wait until every honest node has them."""
+        honest = [index for index in world.seated if world.nodes[index].is_honest]
+        for round_ in range(_SETUP_ROUNDS_MAX):
+            states = {at: engine.executor.state for at in honest if (engine := world.nodes[at].engine) is not None}
+            lagging = [index for index, state in states.items() if not self.__is_set_up(world, state)]
+            if len(states) == len(honest) and not lagging:
+                self.__is_deployed = self.__has_people = True
+                return
+            if len(lagging) == len(honest):
+                self.__set_up(world, lagging[round_ % len(lagging)], round_)
+            world.run_until(world.now + _SETUP_ROUND_MS)
+        raise self.__setup_failure(world.history)
+
+    def check_reached(self, history: History, *, may_be_lost: bool) -> None:
+        """Raise AssertionError if no call has reached a contract."""
+        self.__results.check_reached(history, may_be_lost=may_be_lost)
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
         """Return the proposal, which also serves to test progress after the faults."""
@@ -185,15 +211,9 @@ class ContractWorkload(Workload):
     def submit(self, world: World, round_: int) -> None:
         """Take the next step that a random node's state calls for: register, propose, vote, adopt or call."""
         index = world.random.choice(world.seated)
-        engine = world.nodes[index].engine
-        if engine is None:
-            return
-        state = engine.executor.state
-        self.__has_people = self.__has_people or self.__set_up_people(world, index, state, round_)
-        lacking = self.__programs.next_to_deploy(state)
-        if lacking is not None:
-            self.__deploy(world, index, lacking, state, round_)
-        elif self.__has_people:
+        if self.__is_locked_out:  # The limit of refusals must not be the reason why an action never succeeds.
+            world.pass_time(world.parameters.refusals_window_ms)
+        if self.__set_up(world, index, round_):
             self.__call_rounds += 1
             for sender, call in self.calls(world.random, round_):
                 self.__send(world, index, sender, call)
@@ -208,6 +228,8 @@ class ContractWorkload(Workload):
 
     def needs_more_rounds(self, history: History) -> bool:
         """Return whether the setup is unfinished, nothing was called, or some action still has to succeed."""
+        before, self.__turned_away = self.__turned_away, self.__results.turned_away(history).total()
+        self.__is_locked_out = self.__turned_away > before
         if not (self.__is_deployed and self.__has_people and has_calls(history)) or self.__results.never_accepted(
             history
         ):
@@ -217,10 +239,7 @@ class ContractWorkload(Workload):
     def check_coverage(self, history: History) -> None:
         """Raise AssertionError if the setup never finished, nothing was called, or an action never succeeded."""
         if not (self.__is_deployed and self.__has_people):
-            notation = self.__notation
-            refused = [f"{one.text} → {notation.result(one)}" for one in history.executed() if not one.is_ok]
-            lacking = "register the people" if self.__is_deployed else "deploy the programs"
-            raise CheckFailed(f"No call was made, because the members could not {lacking}", *refused[-3:])
+            raise self.__setup_failure(history)
         if not has_calls(history):
             raise CheckFailed(
                 "The workload made no call, so the run has tested nothing",
@@ -231,7 +250,29 @@ class ContractWorkload(Workload):
 
     def call_counts(self) -> CallCounts:
         """Return the counts of this run's calls by action, result and reason."""
-        return self.__results.counts()
+        counts = self.__results.counts()
+        counts.update(self.__results.turned_away(self.__history))
+        return counts
+
+    def __set_up(self, world: World, index: int, round_: int) -> bool:
+        """Send the next step of the setup to a node. Return whether the node is running and none is left."""
+        engine = world.nodes[index].engine
+        if engine is None:
+            return False
+        state = engine.executor.state
+        self.__has_people = self.__has_people or self.__set_up_people(world, index, state, round_)
+        lacking = self.__programs.next_to_deploy(state)
+        if lacking is not None:
+            self.__deploy(world, index, lacking, state, round_)
+        return lacking is None and self.__has_people
+
+    def __is_set_up(self, world: World, state: StateView) -> bool:
+        return self.__programs.next_to_deploy(state) is None and not any(self.__people.setup_steps(world, state))
+
+    def __setup_failure(self, history: History) -> CheckFailed:
+        refused = [f"{one.text} → {self.__notation.result(one)}" for one in history.executed() if not one.is_ok]
+        lacking = "register the people" if self.__is_deployed else "deploy the programs"
+        return CheckFailed(f"No call was made, because the members could not {lacking}", *refused[-3:])
 
     def __proposal(self, name: str) -> proposals.ContractPropose:
         return proposals.ContractPropose(name, self.__programs.deploys[name])
@@ -245,8 +286,8 @@ class ContractWorkload(Workload):
         elif waiting[0].agreed_ms is not None:
             world.submit_signed(index, world.consortium.nodes[index], [Ready(waiting[0].number)])
         else:
-            for member, organisation in enumerate(self._members):
-                if organisation not in waiting[0].agree and world.random.randrange(4):
+            for member, voter in enumerate(self._members):
+                if voter not in waiting[0].agree and world.random.randrange(4):
                     world.submit_operations(index, [CastVote(waiting[0].number, True)], member)
 
     def __set_up_people(self, world: World, index: int, state: StateView, round_: int) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.diagram import render_diagram
 from p2pledger.sim.notation import without_raw_bytes
-from p2pledger.sim.timeline import Timeline
+from p2pledger.sim.timeline import PLAN_BEGINS, Timeline
 
 if TYPE_CHECKING:
     from p2pledger.sim.plan import Plan
@@ -83,6 +83,7 @@ class Failure(InvariantBroken):
         events = [
             event for event in self.timeline.events() if event.node is None or event.kind not in ("block", "note")
         ]
+        events = events[next((at for at, event in enumerate(events) if event.text.startswith(PLAN_BEGINS)), 0) :]
         plan = [] if self.plan is None else self.plan.describe()
         story = [f"{event.at_ms:>5} ms  {event.text}" for event in events[-SUMMARY_EVENTS_MAX:]]
         title = "what happened:" if len(story) == len(events) else f"the last {len(story)} events:"

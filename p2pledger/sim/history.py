@@ -21,6 +21,7 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, TransactionId
+from p2pledger.sim.deployed.typed_calls import TypedCall
 from p2pledger.sim.notation import Notation, code_name, shortened
 
 __all__ = ["History", "Request", "code_name", "shortened"]
@@ -59,6 +60,11 @@ class Request:
     def text(self) -> str:
         """The operations in the workload's notation, which by default is Python's."""
         return self._notation.operations(self.operations, self.sender) or f"transaction {self.transaction.hex()[:8]}"
+
+    @property
+    def call(self) -> TypedCall | None:
+        """The arguments and events by name, if this is a well-formed call of a deployed contract."""
+        return self._notation.call(self)
 
     def precedes(self, other: "Request") -> bool:
         """Return whether this request was answered before the other one was submitted."""

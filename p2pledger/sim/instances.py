@@ -8,7 +8,6 @@ import copy
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from inspect import ismethod
 from typing import Any, NamedTuple, TypeVar, cast
 
 from p2pledger.execution.contract import Application, Call, Outcome, Rulebook
@@ -138,10 +137,7 @@ class _Watched:
                 setattr(self, method, self._guarded(method))
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._application, name)
-        if ismethod(found):  # The engine asks for some methods after every event.
-            setattr(self, name, found)
-        return found
+        return getattr(self._application, name)
 
     def _guarded(self, method: str) -> Callable[..., Any]:
         # A `decode` that passes on the codec's InvalidInput has recognised garbage, which Byzantine validators send.

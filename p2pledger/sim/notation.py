@@ -9,6 +9,7 @@ from p2pledger.primitives.errors import Code
 
 if TYPE_CHECKING:
     from p2pledger.execution.contract import Call
+    from p2pledger.sim.deployed.typed_calls import TypedCall
     from p2pledger.sim.history import Request
     from p2pledger.state.view import StateView
 
@@ -51,6 +52,10 @@ class Notation:
     def operations(self, operations: Sequence[object], sender: bytes) -> str:
         """Describe the operations of a transaction."""
         return shortened(", ".join(map(repr, operations)))
+
+    def call(self, request: "Request") -> "TypedCall | None":
+        """Decode a request that calls a deployed contract. Return None for any other."""
+        return None
 
     def result(self, request: "Request") -> str:
         """Describe the receipt of an executed request."""

@@ -75,6 +75,12 @@ class Plan:
     """The workload as `FILE.py:NAME` or `module:NAME`, unless `run_plan` is given one. The default is `Registers`."""
     application: str = ""
     """The application with which the class `workload` is called, if it takes one."""
+    steps_include_setup: bool = False
+    """Whether `steps` were recorded from a run that deployed its contracts amid the faults, as a drawn plan does.
+
+    Otherwise, a plan with steps or a script begins after the workload's `prepare_chain`. A scenario file with steps but
+    without this field is older than the field, and means True.
+    """
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "script", tuple(self.script))
@@ -111,7 +117,13 @@ class Plan:
             dict.fromkeys(self.tidy, Retention(bytes_max=0)),
             self.rules,
             self.script,
+            prepares_chain=self.begins_after_setup,
         )
+
+    @property
+    def begins_after_setup(self) -> bool:
+        """Whether the workload's contracts are deployed before the plan's faults and submissions begin."""
+        return bool(self.script) if self.steps is None else not self.steps_include_setup
 
     def describe(self) -> list[str]:
         """Return the plan in words, a line for each part."""
@@ -149,6 +161,7 @@ class Plan:
                 raise InvalidInput("not a scenario: expected a JSON object")
             refuse_unknown_keys(content, cls)
             parameters = _parameters_from(content.pop("parameters", {}))
+            content.setdefault("steps_include_setup", content.get("steps") is not None)
             rules = content.get("rules", 1)
             content["rules"] = None if rules == _NEWEST else rules
             plan = replace(msgspec.convert(content, cls, strict=False), parameters=parameters)
@@ -219,6 +232,8 @@ def _plain(plan: Plan) -> dict[str, Any]:
     standard = asdict(Plan(0))
     faults = {key: value for key, value in everything["faults"].items() if value != standard["faults"][key]}
     kept = {key: value for key, value in everything.items() if key in ("seed", "nodes") or value != standard[key]}
+    if plan.steps is not None:
+        kept["steps_include_setup"] = plan.steps_include_setup
     if plan.script:
         kept["script"] = msgspec.to_builtins(plan.script)
     liars = {str(index): name for index, name in plan.liars.items()}

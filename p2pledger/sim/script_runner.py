@@ -123,7 +123,7 @@ class ScriptRunner:
         if self._is_sleeping or not isinstance(wanted, script.AfterSending):
             return False
         is_own = message.origin in (None, self._world.nodes[node].id)
-        is_at_height = wanted.height in (None, message.height)
+        is_at_height = wanted.height is None or self._world.began_height + wanted.height == message.height
         return is_own and is_at_height and (wanted.node, wanted.message) == (node, message.kind)
 
     def advance(self) -> None:
@@ -141,14 +141,15 @@ class ScriptRunner:
         world = self._world
         match instruction:
             case script.AtHeight(height):  # A lone validator sends no proposals.
-                return max(self._proposed, *world.heights()) >= height
+                return max(self._proposed, *world.heights()) >= world.began_height + height
             case script.AfterCommit(height, node):
-                return (max(world.heights()) if node is None else world.nodes[node].ledger.tip()) >= height
+                tip = max(world.heights()) if node is None else world.nodes[node].ledger.tip()
+                return tip >= world.began_height + height
         return not isinstance(instruction, script.AfterSending)
 
     def _perform(self, instruction: Instruction) -> None:
         if isinstance(instruction, script.AtTime):
-            self._sleep(instruction.ms - self._world.now)
+            self._sleep(self._world.began_ms + instruction.ms - self._world.now)
         elif isinstance(instruction, script.Wait):
             self._sleep(instruction.ms)
         elif not isinstance(instruction, script.Trigger):

@@ -169,6 +169,8 @@ class _Shrinker:
             self._lower(self._plan.rounds, lambda rounds: self._try(rounds=rounds))
             return
         self._try(probes=())
+        if self._plan.steps_include_setup:
+            self._try(steps_include_setup=False, rounds=0)  # Otherwise later rounds could stand in for removed steps.
         self._reduce(self._plan.steps, lambda kept: self._try(steps=tuple(kept)))
 
     def _remove_instructions(self) -> None:

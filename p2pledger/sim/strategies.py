@@ -11,6 +11,7 @@ the extra `testing`.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from hypothesis import strategies as st
 
@@ -21,17 +22,33 @@ from p2pledger.sim.plan import AMNESIAC, Plan
 from p2pledger.sim.script import Action, Crash, Split, Submit, timed
 from p2pledger.sim.steps import RANGE_MAX, Step
 
+T = TypeVar("T")
+
 CHOICES_PER_STEP = 6
 """How many of a round's random numbers Hypothesis shrinks one by one. Any further ones come from one seed."""
-_NUMBERS = st.integers(0, RANGE_MAX)
-_PAUSES_MS = st.sampled_from([200, 100, 40, 5])
+_NUMBERS = st.integers(1, RANGE_MAX).map(lambda number: number - 1)
+_PAUSES_MS = (200, 100, 40, 5)
 """The times between two submissions. They shrink to the longest, which gives each transaction its own block."""
-_DURATIONS_MS = st.sampled_from([200, 1_000, 3_000])
+_DURATIONS_MS = (200, 1_000, 3_000)
+_BURSTS, _BURST_SLOTS = 6, 10
+_COVERED_STEPS = 30
+"""From this many steps on, a run must pass the workload's check of coverage, and gets further rounds if it needs them.
+
+Those rounds cannot be shrunk, so a shorter plan has none.
+"""
+
+
+def _one_of(*values: T) -> st.SearchStrategy[T]:
+    """Return a strategy like `sampled_from` that counts from 1.
+
+    Before it removes anything, Hypothesis spends several runs on each small number whose range starts at 0.
+    """
+    return st.integers(1, len(values)).map(lambda number: values[number - 1])
 
 
 def _share(most: float) -> st.SearchStrategy[float]:
     """Return a strategy for a probability from 0 to `most`, in round steps that shrink to zero."""
-    return st.integers(0, 4).map(lambda step: most * step / 4)
+    return _one_of(*(most * step / 4 for step in range(5)))
 
 
 @st.composite
@@ -60,13 +77,23 @@ def fault_sets(draw: st.DrawFn) -> Faults:
     )
 
 
+@st.composite
+def _usually(draw: st.DrawFn, values: st.SearchStrategy[T]) -> T | None:
+    """Generate a value nine times in ten, and otherwise None, to which it shrinks."""
+    return draw(values) if draw(_one_of(False, *[True] * 9)) else None
+
+
 def _outages(nodes: int, honest: Sequence[int]) -> st.SearchStrategy[Action]:
     """Return a strategy for one crash or partition. These last longer than the ones that `Faults` causes."""
-    crashes = st.builds(Crash, st.sampled_from(honest), _DURATIONS_MS)
+    crashes = st.builds(Crash, _one_of(*honest), _one_of(*_DURATIONS_MS))
     if nodes == 1:
         return crashes
-    sides = st.sets(st.integers(0, nodes - 1), min_size=1, max_size=nodes // 2)
-    return crashes | st.builds(lambda side, ms: Split(side, set(range(nodes)) - side, ms), sides, _DURATIONS_MS)
+
+    def outage(is_split: bool, crash: Crash, members: int) -> Action:
+        side = {node for node in range(nodes) if members >> node & 1}
+        return Split(side, set(range(nodes)) - side, crash.for_ms) if is_split else crash
+
+    return st.builds(outage, _one_of(False, True), crashes, st.integers(1, 2**nodes - 2))
 
 
 @st.composite
@@ -74,16 +101,20 @@ def _happenings(
     draw: st.DrawFn, submissions: st.SearchStrategy[Step | Action], outages: st.SearchStrategy[Action]
 ) -> tuple[tuple[Step, ...], list[tuple[int, Action]]]:
     """Generate submissions with outages between them. Return the steps, and the script's actions with their times."""
-    # Hypothesis prefers lists of about five items, so it takes lists of lists to get a run of a useful length.
-    bursts = st.tuples(st.none() | outages, st.lists(st.tuples(_PAUSES_MS, submissions), max_size=12))
+    # Hypothesis keeps its first examples and its lists short. So every example has the same slots, each of which is
+    # usually filled and shrinks to empty. A slot is one round, so that emptying it does not change the later ones.
+    halves = st.tuples(*[st.tuples(_one_of(*_PAUSES_MS), _usually(submissions))] * (_BURST_SLOTS // 2))
+    bursts = st.tuples(_usually(outages), halves, halves)
     steps: list[Step] = []
     actions: list[tuple[int, Action]] = []
     now = 100  # The nodes have found each other by then.
-    for outage, burst in draw(st.lists(bursts, max_size=12)):
+    for number, (outage, first, second) in enumerate(draw(st.tuples(*[bursts] * _BURSTS))):
         actions += [] if outage is None else [(now, outage)]
-        for pause_ms, submission in burst:
+        for round_, (pause_ms, submission) in enumerate((*first, *second), number * _BURST_SLOTS):
+            if submission is None:
+                continue
             if isinstance(submission, Step):
-                steps.append(replace(submission, at_ms=now, round=len(steps)))
+                steps.append(replace(submission, at_ms=now, round=round_))
             else:
                 actions.append((now, submission))
             now += pause_ms
@@ -110,12 +141,13 @@ def fault_plans(
         choices = st.tuples(*[_NUMBERS] * CHOICES_PER_STEP)
         submissions = st.builds(Step, st.just(0), st.just(0), choices, _NUMBERS)
     else:
-        submissions = st.builds(Submit, st.integers(0, nodes - 1), operations)
+        submissions = st.builds(Submit, _one_of(*range(nodes)), operations)
     honest = [index for index in range(nodes) if index not in liars]
-    steps, actions = draw(_happenings(submissions, _outages(nodes, honest)))
-    faults = draw(st.just(Faults()) | fault_sets())
+    faults = draw(st.just(Faults()) | fault_sets())  # First, because without them the other steps shrink faster.
     seed = draw(st.integers(0, 2**32 - 1))
-    plan = Plan(seed, nodes, heights, 60, faults, liars, script=timed(actions), steps=steps)
+    steps, actions = draw(_happenings(submissions, _outages(nodes, honest)))
+    rounds = _BURSTS * _BURST_SLOTS if len(steps) >= _COVERED_STEPS else 0
+    plan = Plan(seed, nodes, heights, rounds, faults, liars, script=timed(actions), steps=steps)
     window = draw(st.sampled_from([4, 1, 2, 8]))
     interval = draw(st.sampled_from([10, 5, 100]))
     parameters = type(plan.parameters)(

@@ -9,6 +9,7 @@ from p2pledger.sim.message_names import describe_message
 
 ENTRIES_MAX = 30_000
 """How many of the latest entries are kept, so that a long run needs no more memory than a short one."""
+PLAN_BEGINS = "the setup is done and the plan begins"
 
 EventKind = Literal["client", "block", "crash", "start", "fault", "network", "note"]
 

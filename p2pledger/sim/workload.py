@@ -68,6 +68,15 @@ class Workload:
     def begin(self, world: "World") -> None:
         """Set up the workload. Called once, after all nodes have started."""
 
+    def prepare_chain(self, world: "World") -> None:
+        """Commit what a script or generated steps rely on. Called after `begin`, before such a plan and its faults."""
+
+    def check_reached(self, history: "History", *, may_be_lost: bool) -> None:
+        """Raise AssertionError if a script or generated steps have tested nothing. Called once, after healing.
+
+        `may_be_lost` says that the plan is generated or has rounds too, so that faults may swallow what it submits.
+        """
+
     def crashed(self, world: "World", index: int) -> None:
         """React to a node's crash."""
 

@@ -4,6 +4,7 @@ Messages cross an unreliable network, any node may crash between two effects and
 validators are Byzantine. The same seed gives the same run.
 """
 
+import gc
 import hashlib
 import heapq
 from collections.abc import Callable, Mapping, Sequence
@@ -47,11 +48,13 @@ from p2pledger.sim.notation import Notation, code_name
 from p2pledger.sim.script import Drop, Instruction, Reconnect, Split
 from p2pledger.sim.script_runner import ScriptRunner
 from p2pledger.sim.steps import Recording, ReplayableRandom
-from p2pledger.sim.timeline import EventKind, Message, Timeline
+from p2pledger.sim.timeline import PLAN_BEGINS, EventKind, Message, Timeline
 from p2pledger.sim.workload import Registers, Workload, first_rules_of, runs_health
 
 FETCH_LINES_MS = 120_000
 """The time that a node has to fetch missing log lines in a healed world."""
+CRASHES_PER_COLLECTION = 40
+"""A crashed engine is cyclic garbage with megabytes of state. Python counts objects, and collects too late."""
 SHIFT_MS = 200
 """The interval at which partitions and clocks may change, and adversaries may send messages unprompted."""
 
@@ -87,6 +90,8 @@ class World:
     """Faults and submissions at chosen moments (`p2pledger.sim.script`)."""
     wants_proof: Callable[[TransactionId], bool] = field(default=lambda transaction: transaction[0] % 2 == 0)
     """Tells whether a transaction's client asks for a proof of its receipt (P15). By default half of them do."""
+    prepares_chain: bool | None = None
+    """Whether the workload's `prepare_chain` runs before the faults begin. By default it does if there is a script."""
 
     def __post_init__(self) -> None:
         self.rules = first_rules_of(self.workload) if self.rules is None else self.rules
@@ -94,7 +99,9 @@ class World:
         self.application = self.workload.application
         self.rulebook = fresh_copy(dict(self.workload.rulebook))
         """The unused applications that each node copies when it starts."""
-        self.runner = ScriptRunner(self, self.script)
+        self.runner = ScriptRunner(self, ())
+        self.began_ms = self.began_height = 0
+        """Where the preparation of the chain ended. The times and heights in a plan count from there."""
         self._prepare_records()
         self.chance = Chance(self.seed)
         self.random = ReplayableRandom(self.chance["driver"])
@@ -135,7 +142,17 @@ class World:
         self.workload.begin(self)
         if self.adversaries or self.faults.partition or self.faults.clock_jump:
             self.at(SHIFT_MS, self._shift)
-        self.runner.advance()
+        if self.script if self.prepares_chain is None else self.prepares_chain:
+            self._prepare_chain()
+        self.runner.extend(self.script)
+
+    def _prepare_chain(self) -> None:
+        before_ms, was_healed, self.network.is_healed = self.now, self.network.is_healed, True
+        self.workload.prepare_chain(self)
+        self.network.is_healed = was_healed
+        if self.now > before_ms:
+            self.began_ms, self.began_height = self.now, max(self.heights())
+            self.timeline.add(self.now, "note", None, f"{PLAN_BEGINS}, after block {self.began_height}")
 
     def _check_arguments(self) -> None:
         """Raise InvalidInput for an argument that would otherwise have no effect."""
@@ -271,6 +288,8 @@ class World:
         self.note(f"{node.index} crashes", f"node {node.index} crashes", "crash", node.index)
         self.recording.crashed(self.now, node.index)
         self.observer.reached["crash"] += 1
+        if self.observer.reached["crash"] % CRASHES_PER_COLLECTION == 0:
+            gc.collect()
         self.observer.crashed(node.index)
         self.workload.crashed(self, node.index)
         for other in self.neighbours(node):
@@ -551,6 +570,14 @@ class World:
         self.complete_history()
         try:
             self.workload.check_coverage(self.history)
+        except Exception as error:
+            raise explain.coverage_failed(self, error) from error
+
+    def check_reached(self, *, may_be_lost: bool) -> None:
+        """Let the workload judge whether a script or generated steps have tested anything. Raises a Failure."""
+        self.complete_history()
+        try:
+            self.workload.check_reached(self.history, may_be_lost=may_be_lost)
         except Exception as error:
             raise explain.coverage_failed(self, error) from error
 

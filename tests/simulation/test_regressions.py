@@ -1,10 +1,14 @@
 """Scenarios that once failed, each with what it found, and a liar that must find it again if it comes back."""
 
+import gc
+import weakref
 from pathlib import Path
 
 import pytest
 
 from p2pledger.consensus.window import Window
+from p2pledger.engine.messages import Inquiry
+from p2pledger.primitives.errors import Code
 from p2pledger.sim.campaign import run_plan, run_seed
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.plan import Plan
@@ -50,3 +54,16 @@ def _breaks(seed: int) -> bool:
     except InvariantBroken:
         return True
     return False
+
+
+@pytest.mark.slow
+def test_a_rejected_transaction_keeps_nothing_alive() -> None:
+    """Its error's cause held the engine's frames for ever, so a long campaign grew by a world for each seed."""
+    world = Plan(1, 1, workload="clinic").world()
+    world.submit_operations(0, [Inquiry(1)])
+    world.run_until(100)
+    assert [request.rejection for request in world.history] == [Code.E_FORMAT]
+    engine = weakref.ref(world.nodes[0].engine)
+    del world
+    gc.collect()
+    assert engine() is None

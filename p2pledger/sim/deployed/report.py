@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from p2pledger.contracts.arguments import with_field_names
+from p2pledger.contracts.program import Program
 from p2pledger.contracts.values import ID, Type, decoder_of, stored_decoder_of
 from p2pledger.execution.contract import Call
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant
@@ -19,6 +21,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.deployed.faults import locate_fault
 from p2pledger.sim.deployed.programs import Programs
 from p2pledger.sim.deployed.results import Results
+from p2pledger.sim.deployed.typed_calls import TypedCall
 from p2pledger.sim.history import Request
 from p2pledger.sim.notation import Notation, shortened
 from p2pledger.state.view import StateView
@@ -34,6 +37,25 @@ class ContractNotation(Notation):
         self._programs, self._results = programs, results
         self.names: dict[bytes, str] = {}
         """The name of each member and person, by id and by key."""
+        self.senders: dict[bytes, int | str] = {}
+        """The index of each member and the name of each person, by key."""
+
+    def call(self, request: Request) -> TypedCall | None:
+        if len(request.operations) != 1 or not isinstance(call := request.operations[0], ContractCall):
+            return None
+        if (decoded := self._decoded(call)) is None:
+            return None
+        (program, values), result = decoded, self._results.of(request)
+        given = zip(program.actions[call.action].inputs.items(), values, strict=True)
+        emitted = [decode(ContractEmitted, data, limits.STATE_VALUE_BYTES_MAX) for data in request.events]
+        rows = [(program.rows[event.row], event) for event in emitted]
+        return TypedCall(
+            self._programs.label(call.name, call.action),
+            {name: with_field_names(value, kind) for (name, kind), value in given},
+            self.senders.get(request.sender),
+            tuple((event.row, with_field_names(decoder_of(row)(event.fields), row)) for row, event in rows),
+            "" if result is None else result.reason,
+        )
 
     def operations(self, operations: Sequence[object], sender: bytes) -> str:
         text = shortened(", ".join(map(self._operation, operations)), TEXT_MAX)
@@ -92,15 +114,20 @@ class ContractNotation(Notation):
                 return f"a consent for the records of {self._id(operation.pid)}"
         return shortened(repr(operation))
 
-    def _call(self, call: ContractCall) -> str:
+    def _decoded(self, call: ContractCall) -> tuple[Program, tuple[Any, ...]] | None:
+        """Return a call's program and arguments, or None: a workload may send malformed calls on purpose."""
         program = self._programs.by_hash(call.program)
         if program is None or call.action not in program.actions:
-            return shortened(repr(call))
-        action = program.actions[call.action]
+            return None
         try:
-            values = action.decode_arguments(call.arguments)
-        except InvalidInput:  # A workload may send malformed calls on purpose.
+            return program, program.actions[call.action].decode_arguments(call.arguments)
+        except InvalidInput:
+            return None
+
+    def _call(self, call: ContractCall) -> str:
+        if (decoded := self._decoded(call)) is None:
             return shortened(repr(call))
+        action, values = decoded[0].actions[call.action], decoded[1]
         fields = self._fields(action.inputs, values, action.inputs.values())
         return f"{self._programs.label(call.name, call.action)}({fields})"
 

@@ -24,6 +24,8 @@ from p2pledger.state.view import StateView
 ACCESS = "access request"
 """The name under which access requests are counted like an action. No action can have a space in its name."""
 _FAULTS = FAULTS_BY_LANGUAGE[LANGUAGE]
+_CALLS = (ContractCall, AccessRequest)
+_TURNED_AWAY = "E_QUOTA: the sender has had too many refusals"
 
 
 class CallResult(NamedTuple):
@@ -68,6 +70,11 @@ class Results:
             return
         result = self._result(request, state)
         self._results[request.transaction, request.height] = action, result
+        if request.code == Code.E_NOT_FOUND and action not in (ACCESS, *self._may_never_succeed):
+            raise CheckFailed(
+                f"The call of {action} reached no contract",
+                "nothing with this name and action is deployed; pass further sources as `contracts`",
+            )
         if result.kind == "faulted" and result.reason not in self._expected_faults.get(action, ()):
             who = f"The policy {result.policy}" if result.policy else f"The action {action}"
             raise CheckFailed(
@@ -110,6 +117,23 @@ class Results:
                 f"make calls that can succeed, or allow this with may_never_succeed=[{action!r}]",
             )
 
+    def check_reached(self, history: History, *, may_be_lost: bool) -> None:
+        """Raise CheckFailed if no call has reached a contract although one should have."""
+        calls = [request for request in history if any(isinstance(one, _CALLS) for one in request.operations)]
+        if any(request.is_ok or (request.code or 0) >= Code.E_CONTRACT for request in calls):
+            return
+        if not may_be_lost or any(request.code not in (None, Code.E_TX_EXPIRED) for request in calls):
+            endings = [f"{request}: {self._ending(request)}" for request in calls[-3:]]
+            raise CheckFailed(
+                "No call reached a contract, so the run has tested nothing",
+                *(endings or ["with rounds=0, the script must submit a call to a node that is running"]),
+            )
+
+    def turned_away(self, history: History) -> CallCounts:
+        """Count the calls that were not admitted because their senders had reached the limit of refusals."""
+        rejected = (one for one in history if one.height is None and one.rejection is Code.E_QUOTA)
+        return Counter((action, "refused", _TURNED_AWAY) for one in rejected if (action := self._action_of(one)))
+
     def _ending(self, request: Request) -> str:
         if (result := self.of(request)) is not None:
             return str(result)
@@ -139,7 +163,7 @@ class Results:
 
 def has_calls(history: History) -> bool:
     """Return whether any call or access request has been submitted."""
-    return any(isinstance(one, ContractCall | AccessRequest) for request in history for one in request.operations)
+    return any(isinstance(one, _CALLS) for request in history for one in request.operations)
 
 
 def decision_of(request: Request) -> AccessDecided:
