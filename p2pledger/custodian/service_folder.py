@@ -26,6 +26,8 @@ _SECTIONS = (
     "adt",
     "store",
     "hospital",
+    "roles",
+    "services",
     "gateway",
     "portal",
     "staff",

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal
 from urllib.parse import urlsplit
@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta
 
+from p2pledger.custodian.role_limits import RoleLimitsSection, RoleLimitTable
 from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE, OVERLAY
 from p2pledger.gateway.upstream.traits import ServerSection
-from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.moved import names_of
@@ -196,17 +196,6 @@ class VaultsSection(_Section, frozen=True):
     """In overlay mode, whether your charts include these vaults, and your own if `people` is set."""
 
 
-class RoleLimitsSection(_Section, frozen=True):
-    """Limits on what a role or a program may ask for. Consents decide within these limits."""
-
-    types: tuple[str, ...] = ()
-    """The FHIR resource types that may be read. Empty: all."""
-    months: Annotated[int, Meta(ge=0, le=1_200)] = 0
-    """Show only records of this many past months. 0: no limit."""
-    purposes: tuple[Purpose, ...] = ()
-    """The allowed purposes of use; the first is the default. Empty: any."""
-
-
 class LimitsSection(_Section, frozen=True):
     """Limits on the load of each worker process. Those for one caller hold for the whole gateway."""
 
@@ -288,7 +277,7 @@ class GatewayConfig(_Section, frozen=True):
     list too.
     """
     roles: dict[Role, RoleLimitsSection] = msgspec.field(default_factory=dict)
-    """Limits for people, by their role on the ledger."""
+    """Limits for people, by their role on the ledger. State these and `services` in config.toml instead."""
     relay: bool = False
     """Whether browsers can reach the nodes in `ledger.nodes` through the gateway, by a WebSocket at `/ledger/NODE`."""
     portal: bool = False
@@ -326,6 +315,11 @@ class GatewayConfig(_Section, frozen=True):
     """The least severe level that is logged."""
     log_format: Literal["json", "console"] = "json"
     """`json` for one object on each line, `console` for reading in a terminal."""
+
+    @property
+    def role_limits(self) -> RoleLimitTable:
+        """The gateway's own limits, which override the hospital's."""
+        return RoleLimitTable(self.services, self.roles)
 
     @property
     def path(self) -> str:
@@ -431,11 +425,7 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
             )
     for origin_url in config.subscriptions:
         _check_url("subscriptions", origin_url, ("https",))
-    for name, role_limits in (
-        *_with_setting_names("services", config.services),
-        *_with_setting_names("roles", config.roles),
-    ):
-        _check_types(name, role_limits.types)
+    check_role_limits(config.role_limits)
     listen = Address.parse(config.listen)
     if not listen.is_loopback and not config.certificate:
         raise ConfigError(f"listen = {config.listen!r}: without a certificate the gateway listens on loopback only")
@@ -469,16 +459,10 @@ def _check_credentials(overlay: OverlaySection) -> None:
     _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
-def _with_setting_names(
-    table: str, sections: Mapping[Any, RoleLimitsSection]
-) -> Iterator[tuple[str, RoleLimitsSection]]:
-    return ((f"{table}.{name}", section) for name, section in sections.items())
-
-
-def _check_types(name: str, types: Sequence[str]) -> None:
-    unknown = sorted({*types} - {*OVERLAY.types})
-    if unknown:
-        raise ConfigError(f"{name}.types has {unknown[0]!r}, and can have {', '.join(OVERLAY.types)}")
+def check_role_limits(limits: RoleLimitTable) -> None:
+    """Raise ConfigError for a resource type that no gateway serves."""
+    for name, one in limits.by_setting().items():
+        _check_among(f"{name}.types", one.types, [*OVERLAY.types])
 
 
 def _check_among(setting: str, types: Sequence[str], allowed: Sequence[str]) -> None:

@@ -186,6 +186,9 @@ async def check_running(setup: GatewaySetup, running: RunningGateway) -> dict[st
             for one in setup.remotes
         }
         others[STAFF_CHECK] = custodian.check_staff_list
+        others["label tables and role limits"] = partial(
+            running.rules.check, uses_labels=setup.config.mode == "overlay"
+        )
         others["naming (tokens, overlay.people)"] = setup.naming(running.upstream, custodian).check
         links, nothing = custodian.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
         others |= _redundancy_checks(setup, running)

@@ -21,6 +21,7 @@ from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_always
 from p2pledger.gateway.findings import checks_route
 from p2pledger.gateway.health import ops_app
+from p2pledger.gateway.hospital_rules import FOLLOW_EVERY_S
 from p2pledger.gateway.old_files import import_at_start
 from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_gateway
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
@@ -73,6 +74,7 @@ async def _serve(
         nursery.start_soon(
             send_always, running.directory.custodian, running.ledger, running.journal, running.decisions, reports
         )
+        service.every("hospital rules", FOLLOW_EVERY_S, running.rules.refresh)
         nursery.start_soon(running.details.send_always)
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
@@ -150,7 +152,7 @@ def public_app(setup: GatewaySetup, running: RunningGateway, workers: Workers | 
     if config.relay:
         share = RelayLimits(RelayLimits().connections // config.workers)
         app.router.routes.append(BrowserRelay(setup.nodes, share).route())
-    with_portal = PortalAccess(app, config, running.directory, setup.now_s, setup.merged_members)
+    with_portal = PortalAccess(app, config, running.directory, setup.now_s, running.rules, setup.merged_members)
     return MemoryLimit(
         CrossOrigin(with_portal, config.path, config.cors_origins), MemoryBudget(config.limits.memory_mib * 1024 * 1024)
     )

@@ -45,6 +45,7 @@ from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.hints import Hints
+from p2pledger.gateway.hospital_rules import GatewayRules, with_cached_labels
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.labels.shared_tables import SharedTables
@@ -64,7 +65,6 @@ from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.naming import GatewayNaming
-from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import REMOTE, VAULT
 from p2pledger.gateway.search.page_orders import PageOrders
@@ -214,7 +214,7 @@ class GatewaySetup:
 
     def labelling_policy(self) -> LabellingPolicy:
         """Load the labelling policy from the gateway's folder. Raise InvalidInput if a code table is malformed."""
-        return LabellingPolicy.of_folder(self.folder / LABELS)
+        return with_cached_labels(self.folder, LabellingPolicy.of_folder(self.folder / LABELS))
 
     def label_tables(self, store: Store) -> SharedTables:
         """Return the label tables that all gateways of a store use. Raises like `labelling_policy`."""
@@ -270,6 +270,7 @@ class RunningGateway:
     check_s: float = field(kw_only=True)
     stores: Stores = field(kw_only=True)
     label_tables: SharedTables = field(kw_only=True)
+    rules: GatewayRules = field(kw_only=True)
 
     @property
     def store(self) -> Store:
@@ -323,9 +324,8 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         parts = _Parts(
             directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
         )
-        if config.mode == "overlay":
-            await nursery.start(policy.follow)
-        own_records, writes, extra_routes = _overlay(setup, parts, policy) or _vault(setup, parts)
+        rules = await _rules(setup, custodian, policy, nursery)
+        own_records, writes, extra_routes = _overlay(setup, parts, rules.labels) or _vault(setup, parts)
         exports = Exports(ExportStore.configured(store, setup.folder, config), own_records, nursery, setup.now_s)
         sender = SubscriptionSender(
             SubscriptionStore(store), directory, http, allowed_by(config.subscriptions), setup.now_s
@@ -342,24 +342,24 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         extra_routes.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
         fhir = FhirApi(
             reads=reads,
-            provider=_provider(setup, http, upstream),
+            provider=_provider(setup, http, upstream, rules),
             consents=ConsentHandler(directory, upstream if config.mode == "overlay" else None),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=setup.now_s,
-            role_limits=RoleLimitTable.of(config),
+            role_limits=rules,
             smart_capabilities=config.tokens.smart_capabilities,
             has_cors=bool(config.cors_origins),
             details=details,
             file_space=setup.file_space,
             has_versioned_locations=config.versioned_locations,
-            label_warnings=LabelWarnings(policy),
+            label_warnings=LabelWarnings(rules.labels),
         )
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
-        running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
+        running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender, patient
         check_s = config.limits.check_s
         yield RunningGateway(
-            *running, patient, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy
+            *running, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy, rules=rules
         )
         nursery.cancel_scope.cancel()
 
@@ -373,6 +373,17 @@ def _directory(
     enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
     keys, naming = setup.staff_keys(), setup.naming(upstream, custodian)
     return MemberDirectory(custodian, setup.card.account, ledger, keys, handles, setup.people, enrolment, naming)
+
+
+async def _rules(
+    setup: GatewaySetup, custodian: CustodianClient, own: SharedTables, nursery: trio.Nursery
+) -> GatewayRules:
+    """Load the rules. In vault mode the custodian labels the records, so the gateway's own tables do not count."""
+    if is_overlay := setup.config.mode == "overlay":
+        await nursery.start(own.follow)
+    rules = GatewayRules(custodian, setup.folder, own if is_overlay else LabellingPolicy, setup.config.role_limits)
+    await rules.load()
+    return rules
 
 
 def _hints(setup: GatewaySetup, store: Store, nursery: trio.Nursery) -> Hints:
@@ -389,17 +400,19 @@ def _watching_links(setup: GatewaySetup, store: Store, patients: UpstreamPatient
     return replace(patients, changes=ChangedLinks(patients.upstream, store, fresh_s, setup.now_s))
 
 
-def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None) -> Provider:
+def _provider(
+    setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None, rules: GatewayRules
+) -> Provider:
     """Return the token verifier, which accepts a `fhirUser` only on the gateway or its upstream server."""
     config = setup.config
     servers = [config.base.rstrip("/")]
     if config.mode == "overlay" and upstream is not None:
         servers.append(upstream.base)
-    return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, config.services, servers)
+    return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, rules.programs, servers)
 
 
 def _overlay(
-    setup: GatewaySetup, parts: _Parts, policy: SharedTables
+    setup: GatewaySetup, parts: _Parts, policy: Callable[[], LabellingPolicy]
 ) -> tuple[OverlayReader, OverlayWriter, list[RouteGroup]] | None:
     """Return the reader, the writer and any routes for other members in overlay mode, or None in vault mode."""
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base

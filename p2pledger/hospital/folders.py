@@ -11,6 +11,9 @@ from typing import Any
 
 import msgspec
 
+from p2pledger.custodian.hospital_rules import Rules
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway import folder as gateway_files
 from p2pledger.gateway.config import FILE, validate_config
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
@@ -19,7 +22,7 @@ from p2pledger.node.config import read_toml
 from p2pledger.node.home.home import Home, replace_file
 from p2pledger.node.settings_editor import toml_text
 from p2pledger.portal.options import PORTAL_FILE, PortalOptions
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service import register
 
@@ -86,6 +89,24 @@ def disagreements(home: Home) -> Iterator[tuple[str, str]]:
         elif file.name == FILE and (facts := derived.shared_facts(home.config)):
             for name in derived.differences(facts, _effective(file, read_settings(file))):
                 yield f"{name} in {file} differs from [hospital] in config.toml", "correct the one that is wrong"
+
+
+def differing_rules(home: Home) -> Iterator[tuple[str, str]]:
+    """Yield a reason and a remedy if the gateway's folder has other label tables or role limits than the home."""
+    folder = derived.gateway_folder(home)
+    if not (folder / FILE).exists():
+        return
+    config = validate_config(read_settings(folder / FILE), str(folder / FILE))
+    try:
+        ours = Rules.of(LabellingPolicy.of_folder(home.layout.labels), RoleLimitTable.of_home(home.config))
+        labels = LabellingPolicy.of_folder(folder / gateway_files.LABELS) if config.mode == "overlay" else ours.labels
+        if names := ", ".join(Rules.of(labels, config.role_limits).differences(ours)):
+            yield (
+                f"{folder} and the home differ in {names}",
+                "keep these rules in the home, where the gateway gets them",
+            )
+    except InvalidInput as error:
+        raise ConfigError(str(error)) from error
 
 
 def read_settings(file: Path) -> dict[str, Any]:

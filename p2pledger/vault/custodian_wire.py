@@ -31,6 +31,7 @@ from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
 from p2pledger.vault.proxy_wire import ProxyReply, ProxyRequest, WitnessRequest
 from p2pledger.vault.rights_wire import CorrectionsReply, RightsRequest
+from p2pledger.vault.rules_wire import RulesAnswer, RulesRequest
 from p2pledger.vault.staff_wire import StaffReply, StaffRequest
 from p2pledger.vault.summary_wire import (
     CosignersReply,
@@ -439,6 +440,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | CheckStaffList
     | StaffRequest
     | NamingRequest
+    | RulesRequest
     | FindStaff
     | ProposeUpstreamConsent
     | KeepDetails
@@ -706,6 +708,7 @@ CustodianReply: TypeAlias = (
     | EnrolledReply
     | StaffReply
     | NamingAnswer
+    | RulesAnswer
     | CosignedReply
     | NodeReply
     | HandlesReply

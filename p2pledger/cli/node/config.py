@@ -58,14 +58,15 @@ def _check_outgoing(path: Path) -> None:
 def _check_home(session: CommandContext) -> None:
     from p2pledger.cli.common.connection import Connection
     from p2pledger.cli.services.hospital import check_sections
+    from p2pledger.hospital.derived import gateway_folder
     from p2pledger.node.config import Config
 
     home, defaults = session.load_home(), Config().flat()
     check_sections(Connection(session, None, (), None, None))
-    if home.config.is_hospital:
-        from p2pledger.hospital.folders import disagreements
+    if home.config.is_hospital or gateway_folder(home).exists():
+        from p2pledger.hospital.folders import differing_rules, disagreements
 
-        if found := [f"{reason}; {remedy}" for reason, remedy in disagreements(home)]:
+        if found := [f"{reason}; {remedy}" for reason, remedy in (*disagreements(home), *differing_rules(home))]:
             raise ConfigError(". ".join(found))
     rows = [{"setting": name, "value": one} for name, one in home.config.flat().items() if one != defaults.get(name)]
     session.show_all(rows, ["setting", "value"])

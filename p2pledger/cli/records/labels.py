@@ -85,7 +85,7 @@ def build(
     else:
         tables = derive_from_releases(releases, roots, _progress)
     session.show_all([_write(table, roots, folder) for table in tables], ["table", "codes", "sensitive", "names"])
-    say("Restart your gateways. For records in a vault, run 'p2pledger record relabel'.")
+    say("Gateways follow the home's tables within seconds. For records in a vault, run 'p2pledger record relabel'.")
 
 
 def _from_server(url: str, token_file: Path | None, outgoing: Path | None, roots: "Roots") -> "Iterator[DerivedTable]":

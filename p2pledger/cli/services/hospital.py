@@ -14,6 +14,7 @@ from p2pledger.cli.services.staff import staff_server
 from p2pledger.custodian.adt.settings import load_guards
 from p2pledger.custodian.daemon import failover_replicas_of, gateways_of, partner_keys
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.hospital import derived
 from p2pledger.hospital.findings import watch_findings
 from p2pledger.node.config import Config
@@ -42,6 +43,11 @@ def _check_sections(connection: Connection) -> None:
     gateways_of("vault.gateways", config.vault.gateways)
     partner_keys(config)
     derived.record_numbers(config)
+    if config.roles or config.services:
+        require_gateway_libraries()
+        from p2pledger.gateway.config import check_role_limits
+
+        check_role_limits(RoleLimitTable.of_home(config))
     if config.is_hospital and config.adt.systems:
         require_adt_library()
     if config.gateway or config.portal.base:

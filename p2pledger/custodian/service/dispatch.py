@@ -7,6 +7,7 @@ from typing import TypeAlias, assert_never
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
@@ -142,6 +143,7 @@ from p2pledger.vault.privacy_wire import (
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.rights_wire import RightsRequest
+from p2pledger.vault.rules_wire import RulesRequest
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
@@ -242,8 +244,8 @@ class CustodianDispatcher:
         is_for_readers = isinstance(request, _Listing | ListCosigned | CheckCard | KeepSlip | KeepStaffNames)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, request)
-        if isinstance(request, StaffRequest | NamingRequest):
-            return await self._handle_naming(caller, request)
+        if isinstance(request, StaffRequest | NamingRequest | RulesRequest):
+            return await self._handle_settings(caller, request)
         if isinstance(request, PrivacyRequest):
             return await self._privacy.answer(request)
         if isinstance(request, PortalRequest | EffectsRequest):
@@ -305,10 +307,12 @@ class CustodianDispatcher:
                 return await self._handle_proposal(request)
         assert_never(request)
 
-    async def _handle_naming(self, caller: Caller, request: StaffRequest | NamingRequest) -> Answer:
+    async def _handle_settings(self, caller: Caller, request: StaffRequest | NamingRequest | RulesRequest) -> Answer:
         if isinstance(request, StaffRequest):
             return await self.staff.answer(request)
         tables, service = self.staff.tables, gateway_name(caller.gateway or caller.key)
+        if isinstance(request, RulesRequest):
+            return await trio.to_thread.run_sync(answer_rules, tables, self._intake.labels, request)
         if isinstance(request, CheckNaming):
             return await trio.to_thread.run_sync(check_gateway, tables, service, request)
         try:

@@ -14,6 +14,7 @@ from p2pledger.vault.naming_wire import NamingRequest
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.portal_wire import CheckCard, ListReaderNotes
 from p2pledger.vault.proxy_wire import ProxyRequest
+from p2pledger.vault.rules_wire import RulesRequest
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, ListPage, ListPriorities
 from p2pledger.vault.wire import FetchRecords, Question
@@ -32,4 +33,6 @@ _Emergencies: TypeAlias = (
 
 def is_answered_in_outages(question: Question) -> bool:
     """Return whether a request may be answered from the copy."""
-    return isinstance(question, _Records | _Lists | _Consents | _Patients | _Staff | NamingRequest | _Emergencies)
+    return isinstance(
+        question, _Records | _Lists | _Consents | _Patients | _Staff | NamingRequest | RulesRequest | _Emergencies
+    )

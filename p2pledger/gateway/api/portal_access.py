@@ -18,8 +18,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from p2pledger.client.encryption import seal_to
 from p2pledger.custodian.people.directory import TypedNumber
 from p2pledger.gateway.config import GatewayConfig
+from p2pledger.gateway.hospital_rules import GatewayRules
 from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
@@ -60,6 +60,7 @@ class PortalAccess:
     config: GatewayConfig
     directory: MemberDirectory
     now_s: Callable[[], float]
+    rules: GatewayRules
     merged: Sequence[bytes] = ()
     """The reply to `SOURCES_TARGET`."""
     _lookups: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(_LOOKUPS_MAX))
@@ -105,9 +106,8 @@ class PortalAccess:
             member = await self.directory.member(caller)
         except RequestError:  # The searches that follow report the reason.
             return PortalAnswer(204, b"")
-        limits = RoleLimitTable.of(self.config).for_reader(
-            caller.subject, member.reader.roles, int(self.now_s() * 1000)
-        )
+        await self.rules.prepare()
+        limits = self.rules.for_reader(caller.subject, member.reader.roles, int(self.now_s() * 1000))
         if limits.types or limits.first_month or member.is_waiting:
             return PortalAnswer(204, b"")
         return PortalAnswer(200, member.keys.account)

@@ -12,6 +12,7 @@ from starlette.middleware import Middleware as AsgiMiddleware
 from starlette.requests import Request
 from starlette.routing import Route
 
+from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
@@ -35,10 +36,10 @@ from p2pledger.gateway.disclosure.second_signature import BAD_COSIGNER, limited_
 from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.errors import NO_SCOPE, NOT_ENROLLED
 from p2pledger.gateway.files.content import FileSpace
+from p2pledger.gateway.hospital_rules import GatewayRules
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.requests import require, valid_id
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
@@ -68,7 +69,7 @@ class FhirApi:
     now_s: Callable[[], float]
     extra_routes: Sequence[RouteGroup] = ()
     """Further groups of routes, such as exports and subscriptions."""
-    role_limits: RoleLimitTable = field(default_factory=RoleLimitTable)
+    role_limits: GatewayRules | RoleLimitTable = field(default_factory=RoleLimitTable)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     details: DetailQueue | None = None
@@ -213,6 +214,8 @@ class FhirApi:
 
     async def _authenticate(self, request: Request, kind: str | None, permission: Permission) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
+        if isinstance(self.role_limits, GatewayRules):
+            await self.role_limits.prepare()
         now_ms = int(self.now_s() * 1000)
         caller: Bearer = request.scope.get(VERIFIED_CALLER) or await self.provider.caller(
             request.headers.get("authorization")

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey

@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal, TypeAlias
 from urllib.parse import parse_qsl
 
+from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.fhir.code_tables import codings
-from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 
 ScopeContext: TypeAlias = Literal["patient", "user", "system"]
 """Whom a scope is for: the patient whom the token names, a user, or a program."""

@@ -17,8 +17,8 @@ from cachetools import LRUCache
 from joserfc import jwt
 from joserfc.errors import ClaimError, MissingClaimError
 
+from p2pledger.custodian.role_limits import RoleLimits
 from p2pledger.http.auth.provider_keys import Fetch, ProviderKeys
-from p2pledger.http.auth.role_limits import RoleLimits
 from p2pledger.http.auth.scopes import ScopeContext, Scopes
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.errors import BAD_TOKEN, NO_TOKEN, RequestError

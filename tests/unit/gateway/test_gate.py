@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import p2pledger.gateway
+from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import NotGranted, Opened, Released, Unopened
@@ -15,7 +16,6 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 

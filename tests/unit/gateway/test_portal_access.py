@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from p2pledger.custodian.role_limits import store_role_limits
 from p2pledger.demo.gateway import served
 from p2pledger.gateway.config import RoleLimitsSection
 from p2pledger.gateway.serve import public_app
@@ -30,6 +31,8 @@ DOCTOR = PortalStaff("dr-weber", "TREAT", None, None)
 async def with_portal(folder: Path, rules: int = 2, **settings: Any) -> AsyncIterator[tuple[Place, PortalGateway]]:
     async with place_in(folder, rules=rules) as place, trio.open_nursery() as nursery:
         setup = dataclasses.replace(place.setup, config=replace(place.setup.config, portal=True, **settings))
+        store_role_limits(place.tables, setup.config.role_limits)
+        await place.running.rules.refresh()
         running = dataclasses.replace(place.running, registry=CollectorRegistry())
         for name in ("ann", "bob"):
             place.patient(name, observation(f"of-{name}"))

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
-from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.evaluator import Reader
