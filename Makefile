@@ -20,7 +20,7 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := applications simulate-all mutants model-short model test-pages privacy gateway-faults two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
+EXTENDED := applications simulate-all mutants model-short model test-pages privacy every-setting gateway-faults two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
@@ -244,6 +244,9 @@ chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wron
 
 privacy: $(VENV)/.dev  ## the long run of the gateway's generated privacy test, and the planted defects that it must find
 	$(PYTEST) -s --group privacy
+
+every-setting: $(VENV)/.dev pages  ## an objection and a block hold after each setting and flag is changed in turn
+	$(PY) -m pytest -q -s --group settings tests/hospital
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
 	$(PYTEST) --group hospital

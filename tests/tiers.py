@@ -36,6 +36,7 @@ GROUPS = {
     "processes": 0,
     "remote": 0,
     "renewals": 0,
+    "settings": 0,
     "two-machines": 0,
     "upgrade": 0,
 }

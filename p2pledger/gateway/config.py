@@ -322,6 +322,18 @@ class GatewayConfig(_Section, frozen=True):
         return RoleLimitTable(self.services, self.roles)
 
     @property
+    def upstream(self) -> str | None:
+        """The base URL of the server that has our records, or None in vault mode."""
+        return self.overlay.upstream.rstrip("/") if self.mode == "overlay" and self.overlay is not None else None
+
+    @property
+    def people(self) -> str:
+        """The identifier system of the FHIR ids of our own patients."""
+        if self.overlay is None or self.upstream is None:
+            return self.vault.people
+        return self.overlay.people or self.upstream
+
+    @property
     def path(self) -> str:
         """The path prefix of the FHIR interface, such as `/r4`."""
         return urlsplit(self.base).path.rstrip("/")

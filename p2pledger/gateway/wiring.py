@@ -181,10 +181,7 @@ class GatewaySetup:
     @property
     def people(self) -> str:
         """The identifier system of the FHIR ids of our own patients."""
-        overlay = self.config.overlay
-        if self.config.mode != "overlay" or overlay is None:
-            return self.config.vault.people
-        return overlay.people or overlay.upstream.rstrip("/")
+        return self.config.people
 
     @property
     def merged_members(self) -> list[bytes]:
@@ -204,7 +201,7 @@ class GatewaySetup:
     def naming(self, upstream: Upstream | None, custodian: CustodianClient) -> GatewayNaming:
         """Return what compares the settings that name people with the custodian's record."""
         sign_in = SignIn(self.config.tokens.issuer, self.config.tokens.subject_claim)
-        settings = CheckNaming(sign_in, self.people, self.urls.upstream if self.config.mode == "overlay" else None)
+        settings = CheckNaming(sign_in, self.people, self.config.upstream)
         patients = None if upstream is None else UpstreamPatients(upstream, custodian, self.people, 0)
         return GatewayNaming(custodian, settings, patients)
 

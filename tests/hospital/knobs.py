@@ -101,12 +101,16 @@ class Values:
         if isinstance(shape, shapes.DictType):
             return table | {key: self._within(shape.value_type, path[1:], table.get(key), key)}
         field = next(one for one in shape.fields if one.encode_name == key)
-        needed = {one.encode_name: self._other(one.type, one.name, None) for one in shape.fields if one.required and not value}
+        needed = {
+            one.encode_name: self._other(one.type, one.name, None) for one in shape.fields if one.required and not value
+        }
         default = None if field.default is msgspec.NODEFAULT else field.default
         return needed | table | {key: self._within(field.type, path[1:], table.get(key, default), key)}
 
     def _other(self, shape, name, value):
         match shape:
+            case shapes.StructType():
+                return {}
             case shapes.BoolType():
                 return not value
             case shapes.LiteralType():
@@ -120,7 +124,9 @@ class Values:
             case shapes.DictType(value_type=shapes.AnyType()):
                 return value | {"log_level": "debug"} if value else {"nurse": {"months": 12}}
             case shapes.DictType():
-                return {key: self._other(shape.value_type, name, one) for key, one in (value or {"other": None}).items()}
+                return {
+                    key: self._other(shape.value_type, name, one) for key, one in (value or {"other": None}).items()
+                }
         raise TypeError(f"say here how to change {name}, which is a {shape}")
 
     def text(self, name, value):

@@ -17,6 +17,7 @@ from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.hospital import derived
 from p2pledger.hospital.findings import watch_findings
+from p2pledger.hospital.naming import require_same_naming
 from p2pledger.node.config import Config
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
@@ -30,6 +31,7 @@ def check_sections(connection: Connection) -> None:
     """Raise ConfigError for settings with which a service would refuse to start."""
     try:
         _check_sections(connection)
+        require_same_naming(connection.home())
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
 

@@ -42,32 +42,31 @@ def gateway_name(key: bytes) -> str:
 
 def require_sign_in(tables: Tables, service: str, sign_in: SignIn) -> Service:
     """Accept a service's identity provider and subject claim, and return its record. Raises NamingChanged."""
-    found = _update(tables, lambda rows, naming: _with_sign_in(rows, naming, service, sign_in)).service(service)
+    found = _update(tables, lambda rows, naming: with_sign_in(rows, naming, service, sign_in)).service(service)
     assert found is not None, "it has just been recorded"
     return found
 
 
 def require_adt_systems(tables: Tables, systems: Mapping[str, str], record_systems: frozenset[str]) -> None:
     """Accept the setting `adt.systems`, and note which of them have record numbers. Raises NamingChanged."""
-    given = {authority: system.removesuffix("/") for authority, system in systems.items()}
-
-    def accept(rows: Rows, naming: Naming) -> Naming:
-        index = IndexRows(rows)
-        used = {authority: system for authority, system in naming.adt_systems if index.has_system(system)}
-        new = next((one for one in given.values() if not index.has_system(one)), None)
-        for authority, system in used.items():
-            successor = given.get(authority, None if system in given.values() else new)
-            if successor not in (None, system):
-                raise NamingChanged(
-                    f"adt.systems would enrol known patients again: the numbers of {authority!r} are filed under "
-                    f'{system}. Keep the line "{authority}" = "{system}". If that system has a new name, run '
-                    f"'p2pledger naming rename-system {system} {successor}'"
-                )
-        return replace(naming, adt_systems=tuple(sorted((used | given).items())))
-
-    _update(tables, accept)
+    _update(tables, partial(with_adt_systems, systems=systems))
     with tables.transaction() as rows:
         DetailRows(rows).note_record_systems(record_systems)
+
+
+def with_adt_systems(rows: Rows, naming: Naming, systems: Mapping[str, str]) -> Naming:
+    """Return the record with these systems. Raises NamingChanged, with the remedy first, because logs cut it short."""
+    given, index = {authority: system.removesuffix("/") for authority, system in systems.items()}, IndexRows(rows)
+    used = {authority: system for authority, system in naming.adt_systems if index.has_system(system)}
+    new = next((one for one in given.values() if not index.has_system(one)), None)
+    for authority, system in used.items():
+        successor = given.get(authority, None if system in given.values() else new)
+        if successor not in (None, system):
+            raise NamingChanged(
+                f'adt.systems would enrol known patients again. Keep "{authority}" = "{system}", or run '
+                f"'p2pledger naming rename-system {system} {successor}' if that system has a new name"
+            )
+    return replace(naming, adt_systems=tuple(sorted((used | given).items())))
 
 
 async def check_at_start(
@@ -88,7 +87,7 @@ def check_gateway(tables: Tables, service: str, request: CheckNaming) -> NamingR
     """Accept or refuse a gateway's settings."""
 
     def accept(rows: Rows, naming: Naming) -> Naming:
-        changed = _with_patient_ids(rows, _with_sign_in(rows, naming, service, request.sign_in), service, request)
+        changed = _with_patient_ids(rows, with_sign_in(rows, naming, service, request.sign_in), service, request)
         return naming if request.is_dry_run else changed
 
     try:
@@ -124,7 +123,8 @@ def _apply(tables: Tables, change: Callable[[Rows, Naming], Naming]) -> Naming:
     return after
 
 
-def _with_sign_in(rows: Rows, naming: Naming, name: str, given: SignIn) -> Naming:
+def with_sign_in(rows: Rows, naming: Naming, name: str, given: SignIn) -> Naming:
+    """Return the record with a service's sign-in. Raises NamingChanged."""
     known = naming.service(name)
     if known is not None and known.sign_in == given:
         return naming
@@ -135,10 +135,8 @@ def _with_sign_in(rows: Rows, naming: Naming, name: str, given: SignIn) -> Namin
     if is_declared or (known is None and naming.is_upgraded):
         return naming.with_service(service)
     raise NamingChanged(
-        f"staff are named by {naming.sign_ins[0] if known is None else known.sign_in}. With {given} they would lose "
-        "their consents and escape patients' blocks. Set the issuer and the subject claim back, or first run "
-        f"'p2pledger naming sign-in --issuer {given.issuer} --subject-claim {given.subject_claim}' with "
-        "--same-accounts or --accounts FILE"
+        "a new issuer or subject claim would void blocks. Run 'p2pledger naming sign-in' first, or go back to "
+        f"{naming.sign_ins[0] if known is None else known.sign_in}. The settings have {given}"
     )
 
 

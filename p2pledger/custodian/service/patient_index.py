@@ -19,7 +19,7 @@ MISSING = "patients missing after a restore"
 """A `MissingPatient` (`enrolment_hold.py`) for each pid, until an identifier is entered for her."""
 SYSTEMS = "identifier systems"
 """A row for each system in which an identifier was ever entered, without a trailing slash."""
-SURVEY, COUNTED = "patient survey", b"counted"
+SURVEY, COUNTED = "survey of patients", b"counted"
 """The counter of the rows in NAMES that need no survey (`people/survey.py`)."""
 _COLUMNS = ("system", "value", "pid")
 _ROUNDED = re.compile(r"\d([.,]\d+)?[Ee]\+\d+")

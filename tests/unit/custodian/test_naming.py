@@ -61,7 +61,7 @@ def test_the_sign_in_is_free_until_somebody_has_used_it(city):
     city.lists("a,,")
     city.signs_in("a")
     for service in ("gateway", "staff server"):
-        with pytest.raises(NamingChanged, match=r"'oid' of https://other.*naming sign-in"):
+        with pytest.raises(NamingChanged, match=r"naming sign-in.*back to the claim 'oid' of https://other"):
             require_sign_in(city.tables, service, SUB)
     city.change(naming_changes.add_sign_in, SUB)
     assert require_sign_in(city.tables, "gateway", SUB).key_issuer == OID.issuer

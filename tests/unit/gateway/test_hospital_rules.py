@@ -20,7 +20,10 @@ def only(*types):
 
 async def test_a_running_gateway_follows_the_home_and_outlasts_a_broken_table(tmp_path):
     async with place_in(tmp_path) as place:
-        rules, table = place.running.rules, place.folder / "labels/own.csv"  # The gateway reads its own only at the start.
+        rules, table = (
+            place.running.rules,
+            place.folder / "labels/own.csv",
+        )  # The gateway reads its own only at the start.
         place.patient("ann", observation("pulse"), observation("weight", "29463-7"))
         place.consent("ann")
         assert len(ids(await place.get("Observation?patient=ann"))) == 2
@@ -57,7 +60,9 @@ async def test_own_copies_count_and_are_reported_and_the_homes_survive_an_outage
             raise Unavailable("down")
 
         monkeypatch.setattr(custodian.links, "ask", down)
-        known, new = (GatewayRules(custodian, at, LabellingPolicy, RoleLimitTable()) for at in (tmp_path, tmp_path / "x"))
+        known, new = (
+            GatewayRules(custodian, at, LabellingPolicy, RoleLimitTable()) for at in (tmp_path, tmp_path / "x")
+        )
         await known.load(), await new.load()
         assert (len(known.labels().tables), known.for_reader("a", ["physician"], 0).types) == (2, {"Patient"})
         with pytest.raises(Unavailable):
