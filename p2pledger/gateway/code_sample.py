@@ -4,8 +4,8 @@ The sample is the first page of each type, both of the whole server and of the t
 search without a patient. Nothing of a record is kept but its codes.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 
 import trio
 from cachetools import TTLCache
@@ -14,15 +14,17 @@ from p2pledger.custodian.ingest.label_findings import label_findings, unclassifi
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.gateway.folder import LABELS
+from p2pledger.gateway.hospital_rules import HOME_LABELS
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.http.errors import RequestError
-from p2pledger.primitives.errors import StoreError, Unavailable
+from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
 from p2pledger.store.checks import StoreFinding
 
+_MAIN_TYPES = ("Condition", "MedicationRequest", "Observation")
 _TYPES = (
-    *("Condition", "MedicationRequest", "Observation", "Encounter", "ServiceRequest", "Procedure", "DiagnosticReport"),
+    *(*_MAIN_TYPES, "Encounter", "ServiceRequest", "Procedure", "DiagnosticReport"),
     *("DocumentReference", "MedicationStatement", "MedicationDispense", "MedicationAdministration", "Medication"),
     *("AllergyIntolerance", "Immunization", "Appointment", "Specimen", "Patient"),
 )
@@ -48,26 +50,44 @@ async def code_report(setup: GatewaySetup) -> list[str]:
         in_force = await trio.to_thread.run_sync(labels.unclassified) if setup.config.store.url else None
     except (StoreError, Unavailable) as error:  # Rows that are added to an outdated file would make it the newest.
         return [f"warning: the upstream server's unknown codes were NOT listed: {error}"]
-    findings = unclassified_findings(policy, survey, setup.folder / LABELS)
-    warnings = [f"warning: 'p2pledger doctor' fails, because {one.reason}. To do: {one.remedy}." for one in findings]
+    findings = unclassified_findings(policy, survey, HOME_LABELS)
+    warnings = [f"warning: 'p2pledger doctor' will fail: {one.reason}. To do: {one.remedy}." for one in findings]
     return [*survey.report(setup.folder / LABELS, in_force), *warnings, *missing]
 
 
 class LabelCheck:
     """Checks a gateway's labels for `doctor`, which asks often. A sample is therefore kept for an hour."""
 
-    def __init__(self, upstream: Upstream, test_patient: str, folder: Path) -> None:
-        self._upstream, self._patient, self._folder = upstream, test_patient, folder
-        self._surveys: TTLCache[tuple[str, ...], CodeSurvey] = TTLCache(1, _KEPT_S)
+    def __init__(self, upstream: Upstream, test_patient: str) -> None:
+        self._upstream, self._patient = upstream, test_patient
+        self._samples: TTLCache[tuple[str, ...], tuple[CodeSurvey, list[str]]] = TTLCache(1, _KEPT_S)
 
-    async def findings(self, policy: LabellingPolicy) -> list[StoreFinding]:
-        """Return what is wrong with the policy in force. Raises InvalidInput if its program fails."""
-        if (survey := self._surveys.get(policy.names)) is None:
-            survey, _ = await _survey(self._upstream, self._patient, policy, _SAMPLE_FOR_DOCTOR_S)
-            if survey.clinical:
-                self._surveys[policy.names] = survey
-        unchecked = [] if survey.records else [StoreFinding(_NO_RECORDS, _TEST_PATIENT, is_fault=False)]
-        return [*label_findings(policy, survey, self._folder), *unchecked]
+    async def findings(self, in_force: Callable[[], LabellingPolicy]) -> list[StoreFinding]:
+        """Return what is wrong with the policy in force."""
+        try:
+            policy = in_force()
+            if (sample := self._samples.get(policy.names)) is None:
+                sample = await _survey(self._upstream, self._patient, policy, _SAMPLE_FOR_DOCTOR_S)
+                if sample[0].clinical:
+                    self._samples[policy.names] = sample
+        except (InvalidInput, Unavailable) as error:
+            return [StoreFinding(f"its gateway cannot label records: {error}", "correct that, and restart the gateway")]
+        survey, unread = sample
+        found = [*label_findings(policy, survey, HOME_LABELS)]
+        if lacking := [kind for kind in _MAIN_TYPES if kind in unread]:
+            reason = f"labels were NOT checked on {', '.join(lacking)}, which the upstream server did not list in time"
+            found.append(StoreFinding(reason, _TEST_PATIENT, is_fault=False))
+        return found
+
+
+async def label_findings_in_folder(setup: GatewaySetup) -> list[StoreFinding]:
+    """Check the labels of a gateway that need not be running. In vault mode, the custodian labels the records."""
+    if setup.config.mode != "overlay" or setup.config.overlay is None:
+        return []
+    async with setup.http_client() as http, setup.upstream(http) as upstream:
+        assert upstream is not None, "the settings name an upstream server"
+        check = LabelCheck(upstream, setup.config.overlay.test_patient)
+        return await check.findings(setup.labelling_policy)
 
 
 async def _survey(

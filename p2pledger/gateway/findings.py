@@ -11,6 +11,7 @@ from starlette.routing import Route
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.validator_addresses import with_published_validators
+from p2pledger.gateway.code_sample import LabelCheck
 from p2pledger.gateway.health import check_running
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway
@@ -18,11 +19,17 @@ from p2pledger.store.checks import StoreFinding, StoreReport, examine
 
 
 def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
-    """Return the route. It makes the checks of `gateway check`, apart from those that read records."""
+    """Return the route. It makes the checks of `gateway check`, apart from reading a whole chart."""
+    labels = None
+    if running.upstream is not None and setup.config.mode == "overlay":
+        labels = LabelCheck(running.upstream, running.test_patient)
 
     async def answer(_: Request) -> Response:
         report = await trio.to_thread.run_sync(examine_store, setup, abandon_on_cancel=True)
-        found = [*findings_of(setup, report, await check_running(setup, running)), *await _unused_nodes(setup, running)]
+        results = await check_running(setup, running)
+        found = [*findings_of(setup, report, results), *await _unused_nodes(setup, running)]
+        if labels is not None and not any(one.is_fault for one in found):  # An outage must be reported in time.
+            found += await labels.findings(running.rules.labels)
         return JSONResponse([one._asdict() for one in found])
 
     return Route("/checks", answer)

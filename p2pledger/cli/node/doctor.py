@@ -163,13 +163,15 @@ async def _check_gateway(setup: "GatewaySetup") -> "Checkup":
     import trio
 
     from p2pledger.custodian.checkup import Checkup
+    from p2pledger.gateway.code_sample import label_findings_in_folder
     from p2pledger.gateway.findings import examine_store, findings_of
     from p2pledger.gateway.health import check_gateway
 
     health = Checkup(setup.card.name, check="gateway")
     with trio.move_on_after(_GATEWAY_S_MAX):
         report = await trio.to_thread.run_sync(examine_store, setup, abandon_on_cancel=True)
-        for one in findings_of(setup, report, await check_gateway(setup) if report.is_usable else {}):
+        results = await check_gateway(setup) if report.is_usable else {}
+        for one in (*findings_of(setup, report, results), *await label_findings_in_folder(setup)):
             (health.fail if one.is_fault else health.note)(one.reason, one.remedy)
         return health
     health.fail(f"the checks of its gateway took more than {_GATEWAY_S_MAX:g} s", "look for a database that hangs")

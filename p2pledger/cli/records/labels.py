@@ -33,7 +33,7 @@ def show_roots() -> None:
 
     \b
     Example:
-      p2pledger labels roots > roots.toml
+      p2pledger labels roots
     """
     from p2pledger.fhir.tables import shipped_text
 

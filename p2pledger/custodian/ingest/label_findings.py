@@ -39,10 +39,11 @@ def unclassified_findings(policy: LabellingPolicy, survey: CodeSurvey, folder: P
             f"give each a row in {table}, with the label N, or with R to keep its records restricted",
         )
     if 100 * survey.unclassified > policy.unclassified_percent_max * survey.clinical:
-        rows = [f"add the row {row}, " for row in survey.proposed_rows()[:1]]
+        rows = [f"add the row '{row}' to a table if it is true, " for row in survey.proposed_rows()[:1]]
+        codes = _some([",".join(code) for code, _ in survey.codes.most_common()])
         yield StoreFinding(
             f"{survey.share()} in a sample, and the limit is {policy.unclassified_percent_max:g}%. Sensitive ones "
-            "among them may be shown as normal",
+            "among them may be shown as normal" + f". The most frequent codes: {codes}" * bool(codes),
             f"{''.join(rows)}run 'p2pledger labels build', or classify their codes in {table}. To accept the risk, "
             f"set unclassified_percent_max in {folder / SETTINGS}",
         )

@@ -22,12 +22,14 @@ async def test_the_test_patient_is_sampled_if_the_server_lists_nothing_else(plac
     assert "knows 1 of 1 code (100%)" in lines[0] and "did not list: Procedure" in lines[-1]
 
 
-async def test_doctor_fails_until_the_upstream_servers_codes_and_labels_are_classified(place):
-    check = LabelCheck(place.running.upstream, "", place.folder / "labels")
-    assert [one.is_fault for one in await check.findings(LabellingPolicy())] == [False]
+async def test_doctor_fails_until_the_upstream_servers_codes_and_labels_are_classified(place, monkeypatch):
+    check = LabelCheck(place.running.upstream, "")
+    with monkeypatch.context() as patch:
+        refuse(patch, lambda url: 403)
+        assert [one.is_fault for one in await check.findings(LabellingPolicy)] == [False]
     code, tag = {"coding": [{"system": "urn:dx", "code": "F20.0"}]}, {"system": "urn:campus", "code": "north"}
     place.patient("ann", {"resourceType": "Condition", "id": "k", "code": code, "meta": {"security": [tag]}})
-    tags, share = await check.findings(LabellingPolicy())
-    assert tags.is_fault and share.is_fault and "add the row urn:dx,*,ICD-10" in share.remedy
+    tags, share = await check.findings(LabellingPolicy)
+    assert tags.is_fault and share.is_fault and "add the row 'urn:dx,*,ICD-10'" in share.remedy
     rows = b"urn:dx,*,ICD-10\ntag:urn:campus,north,N"
-    assert not await check.findings(LabellingPolicy.of_files({"labels/own.csv": rows}, place.folder))
+    assert not await check.findings(lambda: LabellingPolicy.of_files({"labels/own.csv": rows}, place.folder))
