@@ -69,7 +69,7 @@ services:
       database: {condition: service_healthy}
 
   # The node never uses the database, but commands in its container do, such as 'member backup' and 'store move'.
-  node:
+  node: &with-both
     environment: {<<: [*custodian, *gateway]}
     secrets: [custodian-password, gateway-password]
 
@@ -78,6 +78,7 @@ services:
     secrets: [gateway-password]
     depends_on: *upgraded
 
+  backup: *with-both
   vault: *with-home
   staff: *with-home
   notices: *with-home

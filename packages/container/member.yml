@@ -1,7 +1,7 @@
 # One member's node, vault service, FHIR gateway and portal. docs/guides/containers.md explains how to set it up.
 #
-# Beside this file, it needs the consortium's signed `genesis`, the gateway's certificate and key in `tls.pem`, and a
-# file `.env` with MEMBER=, your member's name. database.yml adds a PostgreSQL server.
+# Beside this file, it needs the consortium's signed `genesis`, and the gateway's certificate and key in `tls.pem`.
+# The home's config.toml describes the hospital. database.yml adds a PostgreSQL server.
 name: p2pledger-member
 
 x-service: &service
@@ -18,6 +18,14 @@ x-settings: &settings
   P2PLEDGER_P2P__LISTEN: "0.0.0.0:7420"
   P2PLEDGER_CLIENT__LISTEN: "0.0.0.0:7421"
   P2PLEDGER_VAULT__LISTEN: "0.0.0.0:7423"
+
+# The other folders are here for 'member setup', 'doctor', 'member backup' and erasures.
+x-folders: &folders
+  - home:/var/lib/p2pledger
+  - gateway:/var/lib/p2pledger-gateway
+  - portal:/var/lib/p2pledger-portal
+  - ${BACKUP:-backup}:/mnt/backup
+  - ${BACKUP_KEYS:-backup-keys}:/mnt/other-site/keys
 
 services:
   # The services reach each other on loopback. This container holds their network, so that each can restart alone.
@@ -36,15 +44,17 @@ services:
   node:
     <<: *service
     environment: *settings
-    # The gateway's folder is here for 'gateway init', 'doctor' and 'member backup'.
-    volumes: ["home:/var/lib/p2pledger", "gateway:/var/lib/p2pledger-gateway"]
+    volumes: *folders
 
   vault:
     <<: *service
     command: [vault, serve]
     init: true  # It reads the node's state, and LMDB locks out a second reader with the node's process id, which is 1.
-    environment: *settings
-    volumes: ["home:/var/lib/p2pledger"]
+    environment: &with-mail
+      <<: *settings
+      P2PLEDGER_SMTP_USER: ${SMTP_USER:-}
+      P2PLEDGER_SMTP_PASSWORD: ${SMTP_PASSWORD:-}
+    volumes: *folders
     healthcheck:
       test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7424/livez', timeout=5)"]
 
@@ -64,14 +74,31 @@ services:
 
   portal:
     <<: *service
-    command: [portal, serve, "--listen=0.0.0.0:7428", --genesis=/run/secrets/genesis, --proxied]
+    command: [portal, serve, --folder=/var/lib/p2pledger-portal, "--listen=0.0.0.0:7428", --genesis=/run/secrets/genesis, --proxied]
     environment:
-      P2PLEDGER_NODES: "127.0.0.1:7421=${MEMBER:?set it to the name of your member} ${OTHER_NODES:-}"
+      P2PLEDGER_NODES: "${MEMBER:+127.0.0.1:7421=$MEMBER} ${OTHER_NODES:-}"  # only without [portal] in config.toml
+    volumes: ["portal:/var/lib/p2pledger-portal:ro"]
     secrets: [genesis]
     healthcheck:
       test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7428/ledger.json', timeout=5)"]
 
-  # These three use the organisation's keys. Each starts only if COMPOSE_PROFILES in `.env` names it.
+  backup:
+    <<: *service
+    entrypoint:
+      - sh
+      - -c
+      - |
+        trap 'exit 0' TERM
+        while :; do
+          sleep $$((86400 - ($$(date +%s) - 7200) % 86400)) & wait $$!  # until 02:00 UTC
+          p2pledger vault audit
+          p2pledger member backup --if-configured
+        done
+    environment: *settings
+    volumes: *folders
+    healthcheck: {disable: true}
+
+  # Only for a member whose config.toml has no [hospital]. Each starts if COMPOSE_PROFILES in `.env` names it.
   staff:
     <<: *service
     profiles: [staff]
@@ -86,10 +113,7 @@ services:
     <<: *service
     profiles: [notices]
     command: portal notices serve ${NOTICES_OPTIONS:-}
-    environment:
-      <<: *settings
-      P2PLEDGER_SMTP_USER: ${SMTP_USER:-}
-      P2PLEDGER_SMTP_PASSWORD: ${SMTP_PASSWORD:-}
+    environment: *with-mail
     volumes: ["home:/var/lib/p2pledger"]
     healthcheck:
       test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7429/notices', timeout=5)"]
@@ -107,6 +131,9 @@ services:
 volumes:
   home: {}
   gateway: {}
+  portal: {}
+  backup: {}
+  backup-keys: {}
 
 secrets:
   tls: {file: tls.pem}

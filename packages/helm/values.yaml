@@ -8,8 +8,10 @@ storageClass: ""
 service: ClusterIP        # use LoadBalancer or NodePort if other members connect from outside the cluster
 resources: {}             # of the node
 
-# Settings of the node and the vault service, as in config.toml, which they override. For example:
-#   vault: {store: "s3://records/city", replicas: {"Lakeside Hospital": "ledger.lakeside.example:7423"}}
+# Settings as in config.toml, which they override. With a section `hospital`, the other sections switch the services on,
+# and the values `enabled`, `nodes` and `extraArgs` below are not needed. For example:
+#   hospital: {host: ledger.city.example, issuer: "https://login.city.example"}
+#   portal: {base: "https://portal.city.example"}
 settings: {}
 # A Secret whose keys become environment variables of the node and the vault service, such as AWS_ACCESS_KEY_ID.
 envSecret: ""
@@ -29,6 +31,12 @@ database:
   caSecret: ""            # a Secret with the key `ca.crt`, the authority that has issued the server's certificate
 replicas: 2
 replicaStorage: 10Gi      # for each replica's spool and copy of the database. Like `storage`, it cannot be changed later
+
+# With settings.backup, the vault is audited and the member is backed up at 02:00 UTC.
+backup:
+  claim: ""               # a PersistentVolumeClaim on another disk, which is mounted at /mnt/backup
+  keysClaim: ""           # one at another site and without snapshots, which is mounted at /mnt/other-site
+  resources: {}
 
 vault:
   enabled: false
@@ -83,6 +91,13 @@ adt:
   service: ClusterIP      # use LoadBalancer or NodePort if the interface engine is outside the cluster
   resources: {}
 
+scim:                     # for settings.scim, which needs `proxied: true` behind this Ingress
+  ingress:
+    host: ""
+    tlsSecret: ""
+    className: ""
+    annotations: {}
+
 metrics:
   enabled: false          # serve health checks and metrics, which have no authentication, to the cluster
   serviceMonitor: false   # create a ServiceMonitor for the Prometheus operator
@@ -96,5 +111,6 @@ networkPolicy:
   portal: []              # allow only the ingress controller, because the portal believes its X-Forwarded-For header
   staff: []               # the same
   adt: []
+  scim: []
   metrics:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}

@@ -3,7 +3,7 @@
 {{- define "p2pledger.vaultContainer" }}
 {{- if (.Values.vault).enabled }}
 - name: vault
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   {{- include "p2pledger.asChild" . | nindent 2 }}
   args: [vault, serve]
   {{- include "p2pledger.alive" "7424/livez" | nindent 2 }}
@@ -13,12 +13,15 @@
     periodSeconds: 5
   {{- end }}
   {{- include "p2pledger.serviceEnvironment" . | nindent 2 }}
-  {{- include "p2pledger.envFrom" (list .Values.envSecret) | nindent 2 }}
+  {{- include "p2pledger.envFrom" (list .Values.envSecret (and (.Values.settings).notices (.Values.notices).envSecret)) | nindent 2 }}
   ports: [{containerPort: 7423}]
   resources: {{ .Values.vault.resources | default dict | toJson }}
   volumeMounts:
     - {name: home, mountPath: /var/lib/p2pledger}
     - {name: scratch, mountPath: /tmp, subPath: vault}
+    {{- if not (include "p2pledger.hasDatabase" .) }}
+    {{- include "p2pledger.backupMounts" . | indent 4 }}
+    {{- end }}
     {{- include "p2pledger.databaseMounts" (list . "custodian") | indent 4 }}
 {{- end }}
 {{- end }}
@@ -27,7 +30,7 @@
 {{- if (.Values.gateway).enabled }}
 {{- if not (.Values.vault).enabled }}{{ fail "the gateway needs the vault service; set vault.enabled" }}{{ end }}
 - name: gateway
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   args:
     - gateway
     - start
@@ -67,12 +70,15 @@
 {{- define "p2pledger.otherContainers" }}
 {{- if (.Values.portal).enabled }}
 - name: portal
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   args:
     - portal
     - serve
     - --listen=0.0.0.0:7428
     - --genesis=/run/genesis
+    {{- if (.Values.settings).portal }}
+    - --folder=/var/lib/p2pledger-portal
+    {{- end }}
     {{- if (.Values.portal.ingress).host }}
     - --proxied
     {{- end }}
@@ -85,7 +91,7 @@
     {{- end }}
     - {{ printf "--node=%s" . | quote }}
     {{- else }}
-    {{- fail "the portal needs nodes to connect to; set portal.nodes" }}
+    {{- if not (.Values.settings).portal }}{{ fail "the portal needs nodes to connect to; set portal.nodes" }}{{ end }}
     {{- end }}
     {{- range .Values.portal.extraArgs }}
     - {{ . | quote }}
@@ -93,16 +99,19 @@
   {{- include "p2pledger.alive" "7428/ledger.json" | nindent 2 }}
   ports: [{containerPort: 7428}]
   resources: {{ .Values.portal.resources | default dict | toJson }}
-  # The portal faces the public, so it gets the genesis and nothing else.
+  # The portal faces the public, so it gets its folder, the genesis and nothing else.
   volumeMounts:
     - {name: home, mountPath: /run/genesis, subPath: home/genesis, readOnly: true}
+    {{- if (.Values.settings).portal }}
+    - {name: home, mountPath: /var/lib/p2pledger-portal, subPath: portal, readOnly: true}
+    {{- end }}
     {{- if .Values.portal.secret }}
     - {name: portal-secret, mountPath: /run/secrets/portal, readOnly: true}
     {{- end }}
 {{- end }}
-{{- if (.Values.staff).enabled }}
+{{- if and (.Values.staff).enabled (not (.Values.settings).staff) }}
 - name: staff
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   {{- include "p2pledger.asChild" . | nindent 2 }}
   args:
     - portal
@@ -127,9 +136,9 @@
     - {name: scratch, mountPath: /tmp, subPath: staff}
     {{- include "p2pledger.databaseMounts" (list . "custodian") | indent 4 }}
 {{- end }}
-{{- if (.Values.notices).enabled }}
+{{- if and (.Values.notices).enabled (not (.Values.settings).notices) }}
 - name: notices
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   args:
     - portal
     - notices
@@ -148,9 +157,9 @@
     - {name: scratch, mountPath: /tmp, subPath: notices}
     {{- include "p2pledger.databaseMounts" (list . "custodian") | indent 4 }}
 {{- end }}
-{{- if (.Values.adt).enabled }}
+{{- if and (.Values.adt).enabled (not (.Values.settings).hospital) }}
 - name: adt
-  {{- include "p2pledger.container" . | nindent 2 }}
+  {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   args: [adt, serve]
   {{- include "p2pledger.serviceEnvironment" . | nindent 2 }}
   ports: [{containerPort: 2575}]

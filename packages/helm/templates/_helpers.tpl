@@ -26,6 +26,7 @@
   (list (.Values.portal).enabled $services "portal" "http" 7428)
   (list (.Values.staff).enabled $services "staff" "http" 7419)
   (list (.Values.adt).enabled $services "adt" "mllp" 2575)
+  (list (.Values.scim).enabled $services "scim" "http" 7418)
   (list $hasMetrics "node" "metrics" "node-ops" 7422)
   (list (and $hasMetrics (.Values.vault).enabled) $services "metrics" "vault-ops" 7424)
   (list (and $hasMetrics (.Values.gateway).enabled) $gateway "metrics" "gateway-ops" 7425)
@@ -48,9 +49,10 @@
 env:
   - {name: P2PLEDGER_HOME, value: /var/lib/p2pledger/home}
   {{- range $section, $values := mergeOverwrite $settings (deepCopy (.Values.settings | default dict)) }}
-  {{- range $key, $value := $values }}
+  {{- $isOpen := has $section (list "gateway" "partners" "roles" "services") }}
+  {{- range $key, $value := ternary (dict "json" (toJson $values)) $values $isOpen }}
   - name: {{ printf "P2PLEDGER_%s__%s" $section $key | upper }}
-    {{- if kindIs "map" $value }}
+    {{- if and (kindIs "map" $value) (ne $key "outgoing") }}
     {{- $pairs := list }}
     {{- range $name, $address := $value }}{{ $pairs = append $pairs (printf "%s=%s" $name $address) }}{{ end }}
     value: {{ join "," $pairs | quote }}
@@ -141,4 +143,14 @@ startupProbe:
 livenessProbe:
   {{- include "p2pledger.get" . | nindent 2 }}
   failureThreshold: 3
+{{- end }}
+
+{{- /* A replica goes on serving until Kubernetes has withdrawn its endpoints. */ -}}
+{{- define "p2pledger.serviceContainer" -}}
+{{ include "p2pledger.container" . }}
+{{- if include "p2pledger.hasDatabase" . }}
+lifecycle:
+  preStop:
+    exec: {command: [sleep, "10"]}
+{{- end }}
 {{- end }}

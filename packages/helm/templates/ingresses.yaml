@@ -1,4 +1,5 @@
-{{- range $name, $port := dict "gateway" "https" "portal" "http" "staff" "http" }}
+{{- include "p2pledger.deriveValues" . -}}
+{{- range $name, $port := dict "gateway" "https" "portal" "http" "staff" "http" "scim" "http" }}
 {{- $service := index $.Values $name | default dict }}
 {{- if and $service.enabled ($service.ingress).host }}
 {{- $ingress := $service.ingress }}

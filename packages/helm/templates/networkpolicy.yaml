@@ -1,3 +1,4 @@
+{{- include "p2pledger.deriveValues" . -}}
 {{- if (.Values.networkPolicy).enabled }}
 {{- range $pod, $uses := include "p2pledger.ports" . | fromYaml }}
 ---

@@ -1,3 +1,4 @@
+{{- include "p2pledger.deriveValues" . -}}
 {{- /*
 With a database there are two more kinds of pod: the gateway, and the other services. They are StatefulSets, because each
 replica keeps on its volume what it has logged while the database was down. None of them gets the node's volume.
@@ -52,6 +53,9 @@ spec:
                 tar -xzf /run/secrets/folder/folder.tgz -C $folder
                 sha256sum /run/secrets/folder/folder.tgz > $folder.sha256
               fi
+              {{- if and (not $isGateway) ($.Values.settings).hospital }}
+              p2pledger member setup --offline
+              {{- end }}
               # Status 75 means that the database is down. The services must start all the same.
               p2pledger store upgrade{{ if $isGateway }} --gateway $folder{{ end }} || [ $? = 75 ]
           {{- if $isGateway }}

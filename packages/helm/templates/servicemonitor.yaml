@@ -1,3 +1,4 @@
+{{- include "p2pledger.deriveValues" . -}}
 {{- if (.Values.metrics).serviceMonitor }}
 {{- if not .Values.metrics.enabled }}{{ fail "a ServiceMonitor needs ports to scrape; set metrics.enabled" }}{{ end }}
 {{- $jobs := dict "node-ops" "p2pledger" "vault-ops" "p2pledger-vault" "gateway-ops" "p2pledger-gateway" }}

@@ -1,3 +1,4 @@
+{{- include "p2pledger.deriveValues" . -}}
 {{- /* Only the Services for members and ADT can be exposed. The web servers have an Ingress, and metrics stay inside. */ -}}
 {{- range $pod, $uses := include "p2pledger.ports" . | fromYaml }}
 {{- range $use, $ports := $uses }}

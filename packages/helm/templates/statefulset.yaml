@@ -1,3 +1,4 @@
+{{- include "p2pledger.deriveValues" . -}}
 {{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
 {{- $hasServices := and .Values.founded (not (include "p2pledger.hasDatabase" .)) -}}
 # Without a database, all services run in the node's pod, because only one pod can mount the volume.
@@ -18,6 +19,10 @@ spec:
       annotations: {kubectl.kubernetes.io/default-container: node}
     spec:
       {{- include "p2pledger.pod" . | nindent 6 }}
+      {{- if and .Values.founded (.Values.settings).hospital }}
+      initContainers:
+        {{- include "p2pledger.setupContainer" . | indent 8 }}
+      {{- end }}
       containers:
         - name: node
           {{- include "p2pledger.container" . | nindent 10 }}
@@ -28,16 +33,12 @@ spec:
           {{- else }}
           command: [sleep, infinity]
           {{- end }}
-          {{- include "p2pledger.environment" . | nindent 10 }}
-            {{- /* The node never uses the database, but commands in its container do, such as 'member backup'. */}}
-            {{- include "p2pledger.databaseVariables" (list . "custodian" "gateway") | indent 12 }}
-          {{- include "p2pledger.envFrom" (list .Values.envSecret) | nindent 10 }}
           ports: [{containerPort: 7420}, {containerPort: 7421}]
           resources: {{ .Values.resources | toJson }}
-          volumeMounts:
-            - {name: home, mountPath: /var/lib/p2pledger}
-            - {name: scratch, mountPath: /tmp, subPath: node}
-            {{- include "p2pledger.databaseMounts" (list . "custodian" "gateway") | indent 12 }}
+          {{- include "p2pledger.besideNode" (list . "node") | indent 10 }}
+        {{- if .Values.founded }}
+        {{- include "p2pledger.backupContainer" . | indent 8 }}
+        {{- end }}
         {{- if $hasServices }}
         {{- include "p2pledger.vaultContainer" . | indent 8 }}
         {{- include "p2pledger.gatewayContainer" . | indent 8 }}
@@ -45,6 +46,7 @@ spec:
         {{- end }}
       volumes:
         - {name: scratch, emptyDir: {}}
+        {{- include "p2pledger.backupVolumes" . | indent 8 }}
         {{- include "p2pledger.databaseVolumes" (list . "custodian" "gateway") | indent 8 }}
         {{- if $hasServices }}
         {{- include "p2pledger.portalVolumes" . | indent 8 }}
