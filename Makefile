@@ -255,8 +255,8 @@ two-machines: $(VENV)/.dev  ## a hospital on two machines loses one of them and 
 	$(APT_INSTALL) haproxy iproute2 mount openssl postgresql
 	$(PYTEST) -s --group two-machines
 
-guides: $(VENV)/.dev  ## found, set up, back up, restore and move a member, word for word from the guides; needs root
-	$(APT_INSTALL) iproute2 mount openssl passwd
+guides: $(VENV)/.dev pages  ## found, set up, use, back up, restore and move a hospital, word for word from the guides; needs root
+	$(APT_INSTALL) haproxy iproute2 mount openssl passwd
 	$(PY) -m pytest -q tests/operators --group guides
 
 build/peers/classpath: tests/peers/pom.xml $(wildcard tests/peers/src/main/java/peers/*.java)

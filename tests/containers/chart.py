@@ -9,6 +9,7 @@ from tests.containers.pod import ROOT
 CHART = ROOT / "packages" / "helm"
 EVERYTHING = f"--values={Path(__file__).with_name('values.yaml')}"
 OPTIONAL = f"--values={Path(__file__).with_name('optional-values.yaml')}"
+HOSPITAL = f"--values={Path(__file__).with_name('hospital-values.yaml')}"
 DATABASE = f"--values={Path(__file__).with_name('database-values.yaml')}"
 
 

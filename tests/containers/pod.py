@@ -18,6 +18,8 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
+from p2pledger.demo.reference.systems import Systems
+from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.node.genesis.ceremony import create_consortium
 from tests.namespaces import entered, sh
 from tests.remote.lab import until
@@ -48,7 +50,7 @@ class Pod:
     def start(self, name: str, command: Sequence[str] = (), **options: object) -> subprocess.Popen[bytes]:
         """Start a container, or another command with its environment and mounts."""
         container = self.containers[name]
-        lines = ["mount -t tmpfs none /var/lib", "mount -t tmpfs none /run"]
+        lines = [f"mount -t tmpfs none {folder}" for folder in ("/var/lib", "/run", "/mnt")]
         for target, source in container.mounts.items():
             create = f"mkdir -p {target}" if source.is_dir() else f"[ -e {target} ] || install -D /dev/null {target}"
             lines += [create, shlex.join(["mount", "--bind", str(source), target])]
@@ -76,6 +78,8 @@ class Pod:
         return {"PATH": path, "P2PLEDGER_HOME": "/var/lib/p2pledger", **self.containers[name].environment}
 
     def passes(self, probe: Sequence[str]) -> bool:
+        if not probe:
+            return True
         command = [sys.executable, *probe[1:]] if probe[0] == IMAGE_PYTHON else [POSTGRES / probe[0], *probe[1:]]
         return subprocess.call([*self._enter, *command], env={}, stderr=subprocess.DEVNULL) == 0
 
@@ -86,6 +90,18 @@ class Pod:
             build_opener(ProxyHandler({}), HTTPSHandler(context=context)).open(url) as page,
         ):
             return page.read().decode()
+
+    def start_systems(self, stack: ExitStack) -> None:
+        """Run an identity provider, a FHIR server and a mail server on the pod's loopback."""
+        with entered(self.network, "net"):
+            systems = Systems(PasswordlessProvider("http://127.0.0.1:8081", "consoles", "", {}))
+            stack.enter_context(systems.running(8081, 8080, 2525))
+
+    def pass_one_night(self) -> None:
+        """Run the backup container's script with a `sleep` that returns at once, and stop it after its backup."""
+        *shell, script = [*self.containers["backup"].entrypoint, *self.containers["backup"].args]
+        once = 'sleep() { :; }; p2pledger() { command p2pledger "$@" || exit; [ "$2" != backup ] || exit 0; }'
+        self.run("backup", [*shell, f"{once}\n{script}"])
 
     def wait_until_ready(self, port: int) -> None:
         def is_ready() -> bool:
@@ -107,7 +123,9 @@ class Pod:
                 while not self.passes(self.containers[name].probe):
                     with pytest.raises(subprocess.TimeoutExpired):  # It must not have ended.
                         process.wait(2)
-                self._pids[name] = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+                children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+                until(children.read_text, f"the first process of {name}")
+                self._pids[name] = int(children.read_text())
             yield
             for name, process in reversed(processes.items()):
                 os.kill(self._pids[name], signal.SIGTERM)

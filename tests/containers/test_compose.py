@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,6 @@ from tests.containers.pod import (
     check_services,
     create_certificate,
     create_home,
-    init_gateway,
     pod_of,
 )
 from tests.guide import Guide
@@ -26,6 +26,15 @@ pytestmark = [pytest.mark.extended("containers"), pytest.mark.timeout(1_200)]
 FOLDER = ROOT / "packages" / "container"
 _INIT = ("timeout", "--foreground", "--preserve-status", "0")
 """Stands in for the container engine's init process."""
+_HOSPITAL = """
+hospital = {issuer = "http://127.0.0.1:8081"}
+gateway = {base = "https://127.0.0.1:8443/r4", overlay.upstream = "http://127.0.0.1:8080/fhir"}
+adt = {systems.CITY = "urn:city"}
+portal = {base = "http://localhost:7428"}
+staff = {base = "http://localhost:7419", listen = "0.0.0.0:7419"}
+notices = {smtp = "127.0.0.1:2525", security = "none", sender = "notices@example.org"}
+backup = {to = "/mnt/backup", keys = "/mnt/other-site/keys"}
+"""
 
 
 def project_in(*files: Path) -> dict[str, Any]:
@@ -72,9 +81,10 @@ def as_in_its_image(database: Container, folder: Path) -> Container:
 @pytest.fixture
 def member(tmp_path: Path) -> Path:
     """The Compose file, in a folder with what the guide puts beside it, and with a home."""
-    (tmp_path / ".env").write_text(f"MEMBER={MEMBER}\n")
-    (tmp_path / "gateway").mkdir()
+    for volume in ("gateway", "portal", "backup", "backup-keys"):
+        (tmp_path / volume).mkdir(0o700)
     create_home(tmp_path / "home")
+    (tmp_path / "home" / "config.toml").write_text(f'{_HOSPITAL}outgoing.authorities = "{tmp_path}/tls.crt"\n')
     create_certificate(tmp_path / "tls.crt", tmp_path / "tls.key")
     (tmp_path / "tls.pem").write_text((tmp_path / "tls.crt").read_text() + (tmp_path / "tls.key").read_text())
     shutil.copy(tmp_path / "home" / "genesis", tmp_path)
@@ -91,7 +101,8 @@ def test_a_profile_adds_its_service_with_its_options(tmp_path: Path) -> None:
         f"MEMBER={MEMBER}\nCOMPOSE_PROFILES=staff,adt\nSTAFF_OPTIONS=--vault '127.0.0.1:7423={MEMBER}'\n"
     )
     services = services_in(tmp_path / "member.yml")
-    assert services.keys() == {"network", "node", "vault", "gateway", "portal", "staff", "adt"}
+    assert services.keys() == {"network", "node", "vault", "gateway", "portal", "backup", "staff", "adt"}
+    assert services["portal"]["environment"]["P2PLEDGER_NODES"].strip() == f"127.0.0.1:7421={MEMBER}"
     assert services["staff"]["command"][-2:] == ["--vault", f"127.0.0.1:7423={MEMBER}"]
 
 
@@ -101,12 +112,20 @@ def test_one_file_starts_a_whole_member_and_the_other_moves_it_to_a_database(
     project = project_in(member)
     assert {port["target"] for port in project["services"]["network"]["ports"]} == {7420, 7421, 7423, 7428, 8443}
     containers = containers_in(project, tmp_path)
-    assert containers.keys() == {"node", "vault", "gateway", "portal"}
-    assert {name for name, one in containers.items() if tmp_path / "home" in one.mounts.values()} == {"node", "vault"}
-    with pod_of(containers) as pod:
-        init_gateway(pod, "/var/lib/p2pledger-gateway")
-        with pod.running():
+    assert containers.keys() == {"node", "vault", "gateway", "portal", "backup"}
+    assert {name for name, one in containers.items() if tmp_path / "home" in one.mounts.values()} == {
+        "node",
+        "vault",
+        "backup",
+    }
+    with pod_of(containers) as pod, ExitStack() as stack:
+        pod.start_systems(stack)
+        stack.enter_context(pod.running("node"))
+        pod.execute("member", "setup")
+        with pod.running("vault", "gateway", "portal", "backup"):
             check_services(pod, tmp_path / "tls.crt")
+            pod.pass_one_night()
+    assert list(tmp_path.glob("backup/*/gateways/p2pledger-gateway/staff.secret"))
     assert (tmp_path / "home" / "office.db").read_bytes().startswith(b"SQLite")
     assert "patients_not_compared" not in capfd.readouterr().err, "the vault service must read the node's state"
 
@@ -114,9 +133,10 @@ def test_one_file_starts_a_whole_member_and_the_other_moves_it_to_a_database(
         (tmp_path / f"{role}.password").write_text(f"the {role}'s $password\n")
     containers = containers_in(project_in(member, shutil.copy(FOLDER / "database.yml", tmp_path)), tmp_path)
     containers["database"] = as_in_its_image(containers["database"], tmp_path)
-    with pod_of(containers) as pod:
+    with pod_of(containers) as pod, ExitStack() as stack:
+        pod.start_systems(stack)
         with pod.running("database"):
-            for words in re.findall(r"run --rm node (store .*)", Guide("containers.md").section("Add the database")):
+            for words in re.findall(r"run --rm node (.*)", Guide("containers.md").section("Add the database")):
                 pod.run("node", ["p2pledger", *words.split()])
         with pod.running("database"):  # Its second start must keep the data.
             pod.run("store-upgrade")
@@ -135,7 +155,7 @@ def test_each_service_gets_only_its_own_password_and_waits_for_the_upgrade(membe
         role: {name for name, one in services.items() if f"{role}-password" in json.dumps(one.get("secrets"))}
         for role in ("custodian", "gateway")
     }
-    both = {"database", "store-upgrade", "node"}
+    both = {"database", "store-upgrade", "node", "backup"}
     assert holders == {"custodian": {*both, "vault", "staff", "notices", "adt"}, "gateway": {*both, "gateway"}}
     waiting = {name for name, one in services.items() if "store-upgrade" in one.get("depends_on", ())}
     assert waiting == {"vault", "staff", "notices", "adt", "gateway"}

@@ -8,7 +8,16 @@ from pathlib import Path
 import pytest
 
 from bench.remote.kubernetes import render
-from tests.containers.chart import CHART, DATABASE, EVERYTHING, OPTIONAL, containers_of, environment_of, manifests
+from tests.containers.chart import (
+    CHART,
+    DATABASE,
+    EVERYTHING,
+    HOSPITAL,
+    OPTIONAL,
+    containers_of,
+    environment_of,
+    manifests,
+)
 from tests.containers.pod import (
     IMAGE_PYTHON,
     Container,
@@ -26,8 +35,14 @@ RELEASED_VALUES = Path(__file__).with_name("released-values.yaml")
 @pytest.mark.parametrize("version", ["1.27", ""])
 @pytest.mark.parametrize(
     "options",
-    [[], [EVERYTHING, OPTIONAL], [EVERYTHING, OPTIONAL, "--set=founded=false"], [EVERYTHING, OPTIONAL, DATABASE]],
-    ids=["defaults", "everything", "idle", "replicas"],
+    [
+        [],
+        [EVERYTHING, OPTIONAL],
+        [EVERYTHING, OPTIONAL, "--set=founded=false"],
+        [EVERYTHING, OPTIONAL, DATABASE],
+        [EVERYTHING, HOSPITAL],
+    ],
+    ids=["defaults", "everything", "idle", "replicas", "hospital"],
 )
 def test_the_manifests_fit_the_strict_schemas(options: list[str], version: str) -> None:
     subprocess.run(["helm", "lint", "--strict", CHART, *options], check=True)

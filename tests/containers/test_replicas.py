@@ -13,15 +13,12 @@ from typing import Any
 import pytest
 
 from tests import s3
-from tests.containers.chart import CHART, DATABASE, EVERYTHING, OPTIONAL, environment_of, manifests
+from tests.containers.chart import CHART, DATABASE, EVERYTHING, HOSPITAL, OPTIONAL, environment_of, manifests
 from tests.containers.pod import (
-    IMAGE_PYTHON,
     Container,
     Pod,
     connect,
-    create_certificate,
     create_home,
-    init_gateway,
     pod_of,
 )
 from tests.guide import Guide
@@ -31,8 +28,8 @@ from tests.unit.custodian.adt_feed import message, pid
 
 pytestmark = [pytest.mark.extended("containers"), pytest.mark.timeout(1_200)]
 VALUES = (EVERYTHING, OPTIONAL, DATABASE)
-_HOSTS = "127.0.0.1 localhost\n10.0.0.1 city database bucket\n10.0.0.3 city-vault\n"
-_MLLP_PROBE = [IMAGE_PYTHON, "-c", "import socket; socket.create_connection(('127.0.0.1', 2575))"]
+_HOSTS = "127.0.0.1 localhost\n10.0.0.1 city database bucket\n10.0.0.3 city-vault\n10.0.0.5 gateway\n"
+_LEDGER = {"nodes": ["city:7421=City Hospital"], "office": "city-vault:7423=City Hospital"}
 
 
 def templates_of(objects: dict[str, Any]) -> dict[str, Any]:
@@ -121,6 +118,11 @@ class Cluster:
     def __init__(self, folder: Path) -> None:
         self.folder, self.bucket_credentials = folder, {}
         (folder / "hosts").write_text(_HOSTS)
+        self.authority, self.pem = self.secret("database-ca", "ca.crt"), folder / "servers.pem"
+        issue_certificate(self.authority, self.pem, "database", "bucket", "gateway")
+        for name in ("tls.crt", "tls.key"):
+            shutil.copy(self.pem, self.secret("fhir-tls", name))
+        self.secret("upstream", "header").write_text("Bearer test")
 
     def secret(self, name: str, key: str = "") -> Path:
         (self.folder / "secrets" / name).mkdir(parents=True, exist_ok=True)
@@ -129,6 +131,7 @@ class Cluster:
     def containers(self, template: dict[str, Any], pod: str) -> dict[str, Container]:
         spec = template["spec"]
         volumes = {one["name"]: self.secret(one["secret"]["secretName"]) for one in spec["volumes"] if "secret" in one}
+        volumes |= {one["name"]: self.secret(one["name"]) for one in spec["volumes"] if "persistentVolumeClaim" in one}
         volumes["home"] = self.folder / pod
         volumes["home"].mkdir(exist_ok=True)
         return {
@@ -142,9 +145,7 @@ class Cluster:
         environment = environment_of(one) | {"SSL_CERT_FILE": str(self.secret("database-ca", "ca.crt"))}
         if {"secretRef": {"name": "bucket"}} in one.get("envFrom", ()):
             environment |= self.bucket_credentials
-        probe = one.get("readinessProbe", one.get("livenessProbe", {"exec": {"command": _MLLP_PROBE}}))["exec"][
-            "command"
-        ]
+        probe = one.get("readinessProbe", one.get("livenessProbe", {"exec": {"command": []}}))["exec"]["command"]
         command = [*one.get("command", ["p2pledger"]), *one.get("args", [] if "command" in one else ["start"])]
         return Container(command[1:], environment, mounts, probe, command[:1])
 
@@ -161,8 +162,7 @@ class Cluster:
 
 def start_database_and_bucket(cluster: Cluster, stack: ExitStack) -> tuple[PostgresServer, list[str]]:
     """Return the server, and the options that name it to Helm."""
-    pem = cluster.folder / "servers.pem"
-    issue_certificate(cluster.secret("database-ca", "ca.crt"), pem, "database", "bucket")
+    pem = cluster.pem
     cluster.bucket_credentials = stack.enter_context(s3.serving(cluster.folder, "10.0.0.1:9000", pem)).credentials
     database = stack.enter_context(PostgresServer.create())
     database.open_to("10.0.0.0/24", pem)
@@ -189,10 +189,26 @@ def admit(pod: Pod, number: str) -> bytes:
         return connection.recv(4096)
 
 
+def test_settings_alone_give_a_whole_hospital_in_one_pod(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    (tmp_path / "hosts").write_text("127.0.0.1 localhost gateway\n")
+    containers = cluster.containers(templates_of(manifests(EVERYTHING, HOSPITAL))["city"], "city-0")
+    assert list(containers) == ["setup", "node", "backup", "vault", "gateway", "portal"]
+    create_home(tmp_path / "city-0" / "home")
+    with pod_of(containers) as pod, ExitStack() as stack:
+        pod.start_systems(stack)
+        stack.enter_context(start(pod))
+        for port in (7422, 7424):
+            pod.wait_until_ready(port)
+        assert b"MSA|AA" in admit(pod, "4711")
+        report = json.loads(pod.execute("doctor", "--output=json"))
+        assert {"gateway", "portal", "staff server", "ADT receiver", "notice service"} <= report.keys()
+        pod.pass_one_night()
+    assert list(cluster.secret("backup").glob("*/gateways/gateway/staff.secret"))
+
+
 def test_the_guide_gives_replicas_that_share_their_state(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
-    create_certificate(cluster.secret("fhir-tls", "tls.crt"), cluster.secret("fhir-tls", "tls.key"))
-    cluster.secret("upstream", "header").write_text("Bearer test")
     with ExitStack() as stack:
         names = ("city-0", "city-services-0", "city-services-1", "city-gateway-0", "city-gateway-1")
         pods = {name: stack.enter_context(pod_of({})) for name in names}
@@ -200,25 +216,28 @@ def test_the_guide_gives_replicas_that_share_their_state(tmp_path: Path) -> None
         connect(node, *replicas)
         with entered(node.network, "net"):
             database, options = start_database_and_bucket(cluster, stack)
-        templates = templates_of(manifests(*VALUES, *options))
+        templates = templates_of(
+            manifests(
+                EVERYTHING, DATABASE, HOSPITAL, f"--set-json=settings.gateway.ledger={json.dumps(_LEDGER)}", *options
+            )
+        )
         for name, pod in pods.items():
             pod.containers = cluster.containers(templates[name.rpartition("-")[0]], name)
+            pod.start_systems(stack)
         create_home(tmp_path / "city-0" / "home")
-        init_gateway(node, "/var/lib/p2pledger/gateway")
         cluster.follow_the_guide(node)
 
-        stack.enter_context(node.running())
+        stack.enter_context(start(node))
         running = {pod: stack.enter_context(start(pod)) for pod in replicas}
         assert [*tmp_path.rglob("consensus.key")] == [tmp_path / "city-0" / "home" / "keys" / "consensus.key"]
         first, second, *gateways = replicas
         assert b"MSA|AA" in admit(first, "4711")
         assert json.loads(second.execute("patient", "show", "urn:city|4711", "--output=json", container="vault"))["pid"]
         for pod in gateways:
-            assert "CapabilityStatement" in pod.get(
-                "https://127.0.0.1:8443/r4/metadata", cluster.secret("fhir-tls", "tls.crt")
-            )
+            pod.wait_until_ready(7425)
         node.wait_until_ready(7422)
-        assert "moves" in node.execute("doctor")
+        assert "staff server" in first.execute("doctor", container="vault")
+        node.pass_one_night()
 
         database.stop()  # Pods must stay ready meanwhile, and be able to restart with the files that they have.
         (kept := tmp_path / "city-services-0" / "home" / "config.toml").write_text(f"{kept.read_text()}# kept\n")

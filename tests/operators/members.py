@@ -21,14 +21,14 @@ class Operator:
     host: Host
 
     def read(self, block, language):
-        """Return a block as it applies to this member. Only City Hospital keeps records, and so has a gateway."""
+        """Return a block as it applies to this member. Only City Hospital keeps records, and so has services."""
         text = block.read(language)
         if self.member == "city":
             return text
         swaps = {"city": self.member, NAMES["city"]: NAMES[self.member]}
         swaps |= {new: old for old, new in swaps.items()}
         text = re.sub(rf"\b(?:{'|'.join(swaps)})\b", lambda found: swaps[found[0]], text)
-        return re.sub(r" --gateway \S+", "", text)
+        return text[text.index("[backup]") :] if "[backup]" in text else text
 
     def commands(self, block):
         return self.read(block, "sh").splitlines()

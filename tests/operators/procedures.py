@@ -2,6 +2,7 @@
 
 import re
 
+from tests.operators.members import HOME
 from tests.operators.pages import BACKUP, FOUNDING, MOVING, SET_UP, follows
 from tests.orders.processes import until
 
@@ -47,29 +48,37 @@ def start_nodes(operators, *, peers, start, doctor):
         operator.paste(doctor)
 
 
-# Set up a whole member
+# Set up a whole hospital
 
 
 @follows(SET_UP, "Open the ports")
-def open_ports(operator, *, settings, restart):
+def open_ports(operator, *, settings):
     operator.append("config.toml", settings)
-    operator.paste(restart)
 
 
-@follows(SET_UP, "Publish your addresses")
+@follows(SET_UP, "Describe the hospital")
+def describe(operator, *, settings, staff):
+    operator.append("config.toml", settings)
+    if operator.member == "city":
+        operator.append("staff.csv", staff)
+
+
+@follows(SET_UP, "Start it")
+def start_hospital(operator, *, start):
+    assert len(operator.commands(start)) == 2
+    operator.paste(start)
+    assert len(operator.host.services()) == 4
+
+
+@follows(SET_UP, "A member without records")
 def publish_addresses(operator, *, publish):
     operator.paste(publish)
 
 
-@follows(SET_UP, "Name a replica")
+@follows(SET_UP, "Work with another hospital")
 def name_replica(operator, *, settings):
     operator.append("config.toml", settings)
-
-
-@follows(SET_UP, "Start the vault service and the gateway")
-def start_gateway(operator, *, staff, start):
-    operator.append("staff.csv", staff)
-    operator.paste(start)
+    start_hospital(operator)
 
 
 @follows(SET_UP, "Back up")
@@ -77,7 +86,7 @@ def make_first_backup(operator, *, backup):
     operator.paste(backup)
 
 
-@follows(SET_UP, "Set up alerts")
+@follows(SET_UP, "Check it")
 def await_doctor(operator, *, doctor):
     operator.paste(doctor)
 
@@ -145,4 +154,6 @@ def move(old, new, *, pack, unpack, delete):
 
 @follows(MOVING, "After a change of address")
 def publish_new_address(operator, *, publish):
+    file = operator.host.path(HOME / "config.toml")
+    file.write_text(file.read_text().replace("ledger.city.example", "ledger2.city.example"))
     operator.paste(publish)

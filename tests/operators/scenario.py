@@ -1,7 +1,10 @@
 """Four members found a consortium. City Hospital stores records, loses its site, is restored, and moves."""
 
 import compileall
+import os
 import shutil
+import ssl
+from copy import copy
 from functools import partial
 
 import trio
@@ -9,25 +12,28 @@ from anycorn.config import Config
 from starlette.applications import Starlette
 from starlette.routing import Mount
 
-from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import R4Server
+from p2pledger.demo.reference.systems import receive_mail
+from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.http.server import serve_at
 from tests.hospital.two_machines import network
 from tests.namespaces import issue_certificate, sh
-from tests.operators import procedures
+from tests.operators import first_patient, procedures
 from tests.operators.hosts import ROOT, Host
 from tests.operators.members import HOME, NAMES, Operator
 from tests.operators.pages import unused_blocks
 from tests.operators.records import CHART, Records
 from tests.orders.processes import Daemon, note, until
 
+_PROXIED = {"fhir.city.example": 8443, "portal.city.example": 7428, "staff.city.example": 7419}
 _ADDRESSES = {
     **{f"ledger.{member}.example": f"10.0.0.{number}" for number, member in enumerate(NAMES, start=1)},
     "ledger2.city.example": "10.0.0.5",
     "laptop": "10.0.0.6",
     "login.city.example": network.BALANCER,
     "fhir.internal": network.BALANCER,
-    "localhost": "127.0.0.1",
+    "mail.city.example": network.BALANCER,
+    **dict.fromkeys(["localhost", *_PROXIED], "127.0.0.1"),
 }
 EARLY, LATE = "before-the-backup", "after-the-backup"
 
@@ -42,12 +48,38 @@ class Region:
         sh("mount", "--bind", folder / "hosts", "/etc/hosts")
         sh("mount", "-t", "tmpfs", "none", "/etc/ssl/certs")
         pem = folder / "tls.pem"
-        issue_certificate("/etc/ssl/certs/ca-certificates.crt", pem, "login.city.example")
-        self.issuer = Issuer("https://fhir.city.example/r4")
-        self.issuer.url = "https://login.city.example/realms/staff"
-        provider = Starlette(routes=[Mount("/realms/staff", self.issuer.app())])
-        self._serve("provider", provider, 443, certfile=str(pem), keyfile=str(pem))
-        self._serve("upstream", R4Server([CHART]).app(), 8080)
+        os.environ["SSL_CERT_FILE"] = "/etc/ssl/certs/ca-certificates.crt"
+        issue_certificate(os.environ["SSL_CERT_FILE"], pem, "login.city.example", "mail.city.example", *_PROXIED)
+        sh("openssl", "rehash", "/etc/ssl/certs")
+        people = {"p.novak": "Petra Novak", "s.meier": "Sam Meier"}
+        url, return_to = "https://login.city.example/realms/staff", f"{first_patient.STAFF}/staff/signed-in"
+        provider, upstream = PasswordlessProvider(url, "consoles", return_to, people), R4Server([CHART])
+        self.issuer = copy(provider.issuer)
+        self.issuer.audience = "https://fhir.city.example/r4"
+        mounted = Starlette(routes=[Mount("/realms/staff", provider.app())])
+        self._serve("provider", mounted, 443, certfile=str(pem), keyfile=str(pem))
+        for record in first_patient.CHART:
+            upstream.put(record)
+        self._serve("upstream", upstream.app(), 8080)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(pem)
+        mail = partial(trio.serve_ssl_over_tcp, partial(receive_mail, []), 465, tls, host=network.BALANCER)
+        Daemon(partial(trio.run, mail), folder / "mail.log")
+
+    def _start_proxy(self, host):
+        """Give a machine the HTTPS proxy that the guide asks for."""
+        lines = ["global", "maxconn 200", "nbthread 1", "listen https", "mode http", "option forwardfor"]
+        lines += ["bind 127.0.0.1:443 ssl crt /srv/admin/tls.pem"]
+        for name, port in _PROXIED.items():
+            lines += [f"use-server {name} if {{ hdr(host) {name} }}", f"server {name} 127.0.0.1:{port} weight 0"]
+        host.path("/srv/admin/haproxy.cfg").write_text("\n".join([*lines, ""]))
+        shutil.copy(self._folder / "tls.pem", host.path("/srv/admin"))
+
+        def run():
+            with host.machine.entered():
+                os.execvp("haproxy", ["haproxy", "-f", "/srv/admin/haproxy.cfg"])
+
+        Daemon(run, self._folder / f"{host.name}-proxy.log")
 
     def _serve(self, name, app, port, **settings):
         config = Config.from_mapping(bind=f"{network.BALANCER}:{port}", **settings)
@@ -61,6 +93,8 @@ class Region:
     def operator(self, member, name, host_name):
         operator = Operator(member, self.install(name, host_name))
         procedures.prepare_shell(operator)
+        if member == "city":
+            self._start_proxy(operator.host)
         return operator
 
 
@@ -79,6 +113,8 @@ def follow_the_guides(region):
     city, *others = (region.operator(member, member, f"ledger.{member}.example") for member in NAMES)
     found(city, others)
     set_up(city, others)
+    first_patient.admit_read_and_block(city, region.issuer)
+    procedures.name_replica(city)
     records = Records(city.host, region.install("laptop", "laptop"), region.issuer)
     back_up(city, records)
     city = lose_and_restore(region, city, records)
@@ -101,12 +137,13 @@ def found(city, others):
 def set_up(city, others):
     for operator in (city, *others):
         procedures.open_ports(operator)
+        procedures.describe(operator)
+    for operator in others:
         procedures.publish_addresses(operator)
-    procedures.name_replica(city)
-    procedures.start_gateway(city)
+    procedures.start_hospital(city)
     for operator in (city, others[0]):
-        procedures.make_first_backup(operator)
         procedures.await_doctor(operator)
+        procedures.make_first_backup(operator)
 
 
 def back_up(city, records):

@@ -1,7 +1,7 @@
 """A stand-in for systemctl that runs the shipped units, because systemd cannot run without the host's control groups.
 
 It honours the units' commands, account, environment, conditions, order and readiness notification, and the paths that
-they may write and see. It restarts nothing, filters no system calls, and has no boot for `enable` to affect. Unlike
+they may write and see. It restarts nothing, filters no system calls, fires no timer, and has no boot. Unlike
 systemctl, it fails if any unit of a target does. Each service's pid and log are in /run/units.
 """
 
@@ -52,17 +52,28 @@ def start(units):
     wanted = [other for one in units for other in related(one, "Wants")]
     for unit in in_order([*units, *wanted]):
         settings = settings_of(unit)
-        if not (RUN / f"{unit}.pid").exists() and all(map(os.path.exists, settings["ConditionPathExists"])):
+        if not (RUN / f"{unit}.pid").exists() and holds(settings["ConditionPathExists"]):
             start_service(unit, settings)
 
 
+def holds(conditions):
+    """Of the conditions that start with a bar, one is enough."""
+    either = [one[1:] for one in conditions if one.startswith("|")]
+    return any(map(os.path.exists, either or ["/"])) and all(os.path.exists(one) for one in conditions if one[0] != "|")
+
+
 def start_service(unit, settings):
-    assert settings["Type"] == ["notify"] and not any(os.path.exists(one[1:]) for one in settings["EnvironmentFile"])
+    assert settings["Type"] in (["notify"], ["oneshot"]) and not any(
+        os.path.exists(one[1:]) for one in settings["EnvironmentFile"]
+    )
     environment = dict(one.split("=", 1) for one in settings["Environment"]) | {"PATH": os.environ["PATH"]}
     with (RUN / f"{unit}.log").open("a") as log, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
         options = {"stdout": log, "stderr": log, "umask": int(settings["UMask"][0], 8), "start_new_session": True}
         for command in settings["ExecStartPre"]:  # A failure is an error here, even if systemd would ignore it.
             subprocess.run(confined(command.removeprefix("-"), settings), env=environment, check=True, **options)
+        if settings["Type"] == ["oneshot"]:
+            subprocess.run(confined(settings["ExecStart"][0], settings), env=environment, check=True, **options)
+            return
         notices.bind(f"\0{unit}")
         environment["NOTIFY_SOCKET"] = f"@{unit}"
         process = subprocess.Popen(confined(settings["ExecStart"][0], settings), env=environment, **options)
@@ -78,14 +89,18 @@ def confined(command, settings):
     """Return a command line that runs the command as the unit's account, in the unit's view of the files."""
     assert settings["ProtectSystem"] == ["strict"]
     script = [f"mount --bind /var/lib/{one} /var/lib/{one}" for one in settings["StateDirectory"]]
-    script += [f"mount -t tmpfs -o mode=0 none {one.removeprefix('-')}" for one in settings["InaccessiblePaths"]]
+    hidden = [one.removeprefix("-") for one in settings["InaccessiblePaths"]]
+    script += [f"mount -t tmpfs -o mode=0 none {one}" for one in hidden if os.path.exists(one)]
+    for name, _, file in (one.partition(":") for one in settings["LoadCredential"]):
+        script += [f"install -D -m 444 {file} /run/credentials/{name}", "CREDENTIALS_DIRECTORY=/run/credentials"]
     script += [f"mount -o remount,bind,ro {one}" for one in _WRITABLE]
     for one in writable_paths(settings):
         if not one.startswith("-") or os.path.exists(one[1:]):
             path = one.removeprefix("-")
             script += [f"mount --rbind {path} {path}", f"mount -o remount,bind,rw {path}"]
     script += [f"cd {one}" for one in ["/", *settings["WorkingDirectory"]]]
-    account = ["setpriv", "--reuid", *settings["User"], "--regid", *settings["Group"], "--clear-groups"]
+    user, group = ["61234"] * 2 if settings["DynamicUser"] else [*settings["User"], *settings["Group"]]
+    account = ["setpriv", "--reuid", user, "--regid", group, "--clear-groups"]
     return ["unshare", "--mount", "sh", "-ec", "\n".join([*script, f"exec {shlex.join(account)} {command}"])]
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.guide import Guide
-from tests.operators import procedures, systemctl
+from tests.operators import first_patient, procedures, systemctl
 from tests.operators.hosts import ROOT
 from tests.operators.pages import FOLLOWED, MOVING, WHOLE_PAGES
 
-__all__ = ["procedures"]  # Its functions register the sections that they follow.
+__all__ = ["first_patient", "procedures"]  # Their functions register the sections that they follow.
 
 
 @pytest.mark.extended("guides")
@@ -43,6 +43,7 @@ def test_the_vault_service_may_write_wherever_the_manual_puts_backups_and_their_
     manual = "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
     options = " ".join(re.findall(r"p2pledger (?:member|vault) (?:backup|restore) (.*)", manual))
     folders = set(re.findall(r"--(?:to|keys) (/[\w/-]+)", options))
+    folders |= set(re.findall(r'^(?:to|keys) = "(/.*)"', manual, re.MULTILINE))
     assert {"/mnt/backup", "/mnt/other-site/keys"} <= folders
     assert [one for one in folders if not any(map(Path(one).is_relative_to, allowed))] == []
 
@@ -51,4 +52,6 @@ def test_a_move_disables_every_unit_on_the_old_machine():
     """Otherwise a reboot would start a second copy of the service."""
     (command,) = re.findall(r"systemctl disable (.*)", Guide(MOVING).section("Move to another machine"))
     words = subprocess.check_output(["bash", "-c", f"echo {command}"], text=True).split()
-    assert {unit for word in words for unit in systemctl.named(word)} == {one.name for one in systemctl.UNITS.iterdir()}
+    assert {unit for word in words for unit in systemctl.named(word)} == {
+        one.name for one in systemctl.UNITS.iterdir() if "[Install]" in one.read_text()
+    }

@@ -51,7 +51,10 @@ def test_systemd_takes_the_units(root: Path) -> None:
     for unit in UNITS:
         sh("systemctl", f"--root={root}", "enable", unit)
         assert (root / "etc/systemd/system/multi-user.target.wants" / unit).is_symlink()
-    units = [str(root / "lib/systemd/system" / unit) for unit in UNITS]
+    units = [
+        str(root / "lib/systemd/system" / unit)
+        for unit in (*UNITS, "p2pledger-backup.service", "p2pledger-backup.timer")
+    ]
     said = sh(
         "unshare",
         "--mount",

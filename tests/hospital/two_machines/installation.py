@@ -32,7 +32,7 @@ UPSTREAM = "http://upstream.city.example:8080/fhir"
 PATIENTS = ("ann", "bob", "cleo", "dan", "eve")
 _OTHERS = {"Lakeside Hospital": 7421, "Hill Clinic": 7431, "Agency": 7441}
 """The other members' client ports. They are needed only if the machine with our node is to be lost."""
-_SERVICES = {"vault": ("vault", "serve"), "gateway": ("gateway", "start", GATEWAY), "adt": ("adt", "serve")}
+_SERVICES = {"vault": ("vault", "serve"), "gateway": ("gateway", "start", GATEWAY)}
 
 
 @dataclass
@@ -84,9 +84,10 @@ class Hospital:
         one = self.one
         rows = [f"{name},physician,,emergency room" for name in load.DOCTORS]
         one.path(HOME / "staff.csv").write_text("\n".join(["subject,role,until,emergency", *rows, ""]))
-        source = {"overlay": ["--upstream", UPSTREAM], "vault": ["--set=mode=vault", f"--set=vault.people={UPSTREAM}"]}
-        urls = ("--base", self.issuer.audience, "--issuer", self.issuer.url, *source[self.mode])
-        one.succeed("gateway", "init", GATEWAY, "--authorise", *urls, "--set=leases.length_s=5")
+        source = {"overlay": {"upstream": UPSTREAM}} if self.mode == "overlay" else {"vault": {"people": UPSTREAM}}
+        gateway = {"base": self.issuer.audience, "mode": self.mode, "leases": {"length_s": 5}, **source}
+        _store(one.path(HOME / "config.toml"), {"hospital": {"issuer": self.issuer.url}, "gateway": gateway})
+        one.succeed("member", "setup")
         self.patients = {name: Patient.register(name, one, self.folder, self.has_peers) for name in PATIENTS}
         rows = [f"{UPSTREAM},{name},{patient.pid}\n" for name, patient in self.patients.items()]
         (table := self.folder / "identifiers.csv").write_text("".join(["system,value,pid\n", *rows]))
@@ -164,22 +165,24 @@ class Hospital:
             shutil.copytree(self.one.path(HOME / "vault" / part), self.bucket.file(f"city/{part}"))
         shutil.copy(self.folder / "tls.pem", self.one.path(GATEWAY))
         hosts = f"{self.db1.host}:{self.primary.port},{self.db2.host}:{self.standby.port}"
-        files = (HOME / "config.toml", GATEWAY / "gateway.toml")
-        for file, text in zip(files, GUIDE.blocks("Move to the database", "toml"), strict=True):
-            self._edit(file, text.replace(f"{self.db1.host},{self.db2.host}", hosts))
-        if self.has_peers:
-            for file, text in zip(files, GUIDE.blocks("Name other members' nodes", "toml"), strict=True):
-                self._edit(file, text.replace("hill.example:7421", f"hill.example:{_OTHERS['Hill Clinic']}"))
+        (text,) = GUIDE.blocks("Move to the database", "toml")
+        self._edit(HOME / "config.toml", text.replace(f"{self.db1.host},{self.db2.host}", hosts))
+        for text in GUIDE.blocks("Name other members' nodes", "toml") if self.has_peers else ():
+            self._edit(
+                HOME / "config.toml", text.replace("hill.example:7421", f"hill.example:{_OTHERS['Hill Clinic']}")
+            )
         for words in GUIDE.commands("Move to the database"):
             self.one.succeed(*words)
         self.one.succeed("vault", "audit")
         shutil.rmtree(self.one.path(HOME / "vault"))
 
     def _add_second_machine(self):
-        (words,) = GUIDE.commands("Add the second machine")
+        words, setup = GUIDE.commands("Add the second machine")
         self.one.succeed(*words)
         self.one.path(words[words.index("--to") + 1]).rename(self.two.path(HOME))
         shutil.copytree(self.one.path(GATEWAY), self.two.path(GATEWAY), ignore=_all_but_the_settings)
+        for machine in (self.one, self.two):
+            machine.succeed(*setup)
 
     def _edit(self, file, text):
         _store(self.one.path(file), tomllib.loads(text))
