@@ -20,14 +20,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := applications simulate-all mutants model-short model test-pages privacy every-setting gateway-faults two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
+EXTENDED := applications simulate-all mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -250,6 +250,10 @@ every-setting: $(VENV)/.dev pages  ## an objection and a block hold after each s
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
 	$(PYTEST) --group hospital
+
+reference-hospital: $(VENV)/.dev pages build/peers/jpa/classpath  ## the whole reference hospital, also on HAPI JPA with PostgreSQL; needs Java and Maven
+	$(APT_INSTALL) postgresql
+	$(PYTEST) --group reference
 
 two-machines: $(VENV)/.dev  ## a hospital on two machines loses one of them and its database, under load; needs root
 	$(APT_INSTALL) haproxy iproute2 mount openssl postgresql

@@ -34,6 +34,7 @@ GROUPS = {
     "peers": 0,
     "privacy": 0,
     "processes": 0,
+    "reference": 0,
     "remote": 0,
     "renewals": 0,
     "settings": 0,

@@ -51,7 +51,7 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
         from p2pledger.cli.services.network import describe_proposals
         from p2pledger.demo.front_door import show_pages
 
-        trio.run(show_pages, console, folder, describe_proposals, restrict_keyboard_interrupt_to_checkpoints=True)
+        show_pages(console, folder, describe_proposals)
     elif profile == "full":
         trio.run(tell, console, folder, keep, restrict_keyboard_interrupt_to_checkpoints=True)
     else:

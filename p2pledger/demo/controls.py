@@ -1,5 +1,6 @@
 """The routes that only the demo's portal has: its roles, and a switch for each node."""
 
+import signal
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -7,14 +8,14 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.reference.region import Region
 
 
 @dataclass(frozen=True, slots=True)
 class DemoControls:
     """What the network page needs to be the demo's front door."""
 
-    cluster: Cluster
+    region: Region
     origin: str
     roles: Mapping[str, object]
     """The fields of `Demo` in web/src/network/demo.ts, apart from `running`."""
@@ -27,16 +28,17 @@ class DemoControls:
         ]
 
     async def _state(self, request: Request) -> Response:
-        return JSONResponse({**self.roles, "running": self.cluster.running})
+        running = [name for name, one in self.region.members.items() if "node" in one.pids]
+        return JSONResponse({**self.roles, "running": running})
 
     async def _switch(self, request: Request) -> Response:
         member, action = request.path_params["member"], request.path_params["action"]
         if request.headers.get("origin") != self.origin:
             return Response(f"only pages of {self.origin} may stop and start nodes", 403)
-        if member not in self.cluster.names or action not in ("start", "stop"):
+        if member not in self.region.members or action not in ("start", "stop"):
             return Response("there is no such member or action", 404)
         if action == "stop":
-            self.cluster.kill(member)
-        elif member not in self.cluster.running:
-            await self.cluster.start(member)
+            self.region.members[member].stop("node", by=signal.SIGKILL)
+        else:
+            self.region.members[member].launch("node")
         return await self._state(request)

@@ -40,31 +40,41 @@ async def live_story(stage: DemoStage, number: str | None = None) -> Wallet:
     async with all_clients(stage):
         await generate_threshold_key(stage)
         stage.narrator.step(3, "A patient and a doctor are registered")
-        wallet, doctors = (Wallet.create(stage.folder / "wallets" / name, None) for name in ("patient", "doctor"))
-        employer = stage.organisations[B]
+        wallet = Wallet.create(stage.folder / "wallets" / "patient", None)
         stage.patient[A] = wallet.at(stage.organisations[A].organisation)
-        stage.doctor = doctor = doctors.at(employer.organisation)
         await enter(stage, stage.patient[A], "patient", A)
-        await enter(stage, doctor, "practitioner", B)
-        valid, ward = (now_ms() - DAY_MS, now_ms() + 365 * DAY_MS), Group(b"emergency ward 1", is_break_glass=True)
-        await stage.submit(stage.clients[B], issue_credential(doctor.did, "physician", *valid, groups=[ward]))
-        chain = stage.cluster.founding.chain
-        names = sign_names(employer.account, employer.organisation, chain, [(doctor.did, DOCTOR)])
-        (stage.folder / "names").write_bytes(names)
-        await _visits(stage, await ingest(stage, number))
+        await add_doctor(stage, B)
+        await add_history(stage, await ingest(stage, number), A, B)
     (stage.folder / "records.copy").write_bytes(sealed_copy(stage.vault(A), stage.patient[A].did))
     return wallet
 
 
-async def _visits(stage: DemoStage, manifest: Manifest) -> None:
-    narrator, patient, doctor, chain = stage.narrator, stage.patient[A], stage.doctor, stage.cluster.founding.chain
+async def add_doctor(stage: DemoStage, member: str) -> None:
+    """Register a doctor who has her own wallet and may break the glass, and sign her name into the file `names`."""
+    employer = stage.organisations[member]
+    stage.doctor = doctor = Wallet.create(stage.folder / "wallets" / "doctor", None).at(employer.organisation)
+    await enter(stage, doctor, "practitioner", member)
+    valid, ward = (now_ms() - DAY_MS, now_ms() + 365 * DAY_MS), Group(b"emergency ward 1", is_break_glass=True)
+    await stage.submit(stage.clients[member], issue_credential(doctor.did, "physician", *valid, groups=[ward]))
+    names = sign_names(employer.account, employer.organisation, stage.cluster.founding.chain, [(doctor.did, DOCTOR)])
+    (stage.folder / "names").write_bytes(names)
+
+
+async def add_history(stage: DemoStage, manifest: Manifest, hospital: str, employer: str) -> None:
+    """Add that doctor's three requests, and an erasure request, for a chart in a hospital's vault."""
+    narrator, patient, doctor, chain = (
+        stage.narrator,
+        stage.patient[hospital],
+        stage.doctor,
+        stage.cluster.founding.chain,
+    )
     assert doctor is not None
     narrator.step(5, "The doctor reads records, is refused others, and then reads those in an emergency")
     allergies, medicines = (ChartIndex.of([manifest]).of_classes(name) for name in ("allergy", "medication"))
-    vault, until_ms = OwnVault(stage.vault(A)), now_ms() + 30 * DAY_MS
+    vault, until_ms = OwnVault(stage.vault(hospital)), now_ms() + 30 * DAY_MS
     async with AsyncExitStack() as stack:
-        own = await client_of(stack, stage, patient.signing, A)
-        ledger = await client_of(stack, stage, doctor.signing, B)
+        own = await client_of(stack, stage, patient.signing, hospital)
+        ledger = await client_of(stack, stage, doctor.signing, employer)
         parts = compartments_of(manifest, "allergy")
         grant, card = grant_consent(patient, doctor.did, parts, ("TREAT",), now_ms(), until_ms)
         await stage.submit(own, grant)
@@ -83,16 +93,16 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
         Tickets(stage.folder / "tickets").keep(ticket)
         (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
         slip = AccessStatement(ticket.access_id, ticket.salt, ticket.scope, REASON)
-        await EmergencyReasons(tables_of(stage, A)).keep(slip.dump(), request)
-        await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
+        await EmergencyReasons(tables_of(stage, hospital)).keep(slip.dump(), request)
+        await stage.submit(ledger, request, cosigners=(stage.organisations[employer].account,))
         narrator.check(
             "in an emergency the doctor can read them (break the glass), and it is logged",
             bool((await read_records(ledger, vault, ticket)).records),
         )
-        letter, custodian = EraseLetter.of(patient.did, allergies.refs[:1]), stage.organisations[A].custodian
+        letter, custodian = EraseLetter.of(patient.did, allergies.refs[:1]), stage.organisations[hospital].custodian
         await stage.submit(own, letter.request("patient"))
         (erasure,) = await own.erasures(patient.did)
-        ErasureLetters(tables_of(stage, A), custodian).keep(erasure, letter.sealed(custodian.box.public))
+        ErasureLetters(tables_of(stage, hospital), custodian).keep(erasure, letter.sealed(custodian.box.public))
 
 
 @contextmanager

@@ -2,24 +2,17 @@
 
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
-from http import HTTPStatus
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Thread
-
-import httpx2
-import trio
 
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
-from p2pledger.demo.cluster import Cluster, ProcessFailed
-from p2pledger.demo.gateway import free_port, served
+from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.participants import DAY_MS, A, DemoStage, client_of, now_ms
-from p2pledger.demo.sign_in import PasswordlessProvider
-from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.essentials import essential_handles, essentials_with
 from p2pledger.records.manifest import compartments_of
@@ -40,34 +33,7 @@ STAFF_LIST = (
     f"{PRACTITIONER},physician,,emergency ward\n{OFFICER},auditor,,\n{CLERK},clerk,,\n{NURSE},nurse,,\n"
 )
 CLIENT, PATIENT_NUMBER = "consoles", "1001"
-_ROLES = {"doctor": PRACTITIONER, "desk": CLERK, "officer": OFFICER, "operator": OPERATOR}
-
-
-@asynccontextmanager
-async def open_consoles(stage: DemoStage, member: str, options: Sequence[str]) -> AsyncIterator[dict[str, str]]:
-    """Start a member's consoles and identity provider, and yield a sign-in URL for each role. Raises ProcessFailed."""
-    listen, port = f"127.0.0.1:{await free_port()}", await free_port()
-    provider = PasswordlessProvider(f"http://127.0.0.1:{port}", CLIENT, f"http://{listen}{RETURN_PATH}", PEOPLE)
-    with served_consoles(stage, member, listen, [f"--issuer={provider.issuer.url}", *options]) as base:
-        async with trio.open_nursery() as nursery:
-            await served(nursery, provider.app(), port)
-            nursery.start_soon(_approve_devices, base)
-            yield {role: f"{base}/staff/sign-in?as={subject}#new-device" for role, subject in _ROLES.items()}
-            nursery.cancel_scope.cancel()
-
-
-async def _approve_devices(base: str) -> None:
-    """Play an operator who approves devices at once. The consoles themselves have no way to skip the approval."""
-    async with httpx2.AsyncClient(base_url=base, headers={"origin": base}, trust_env=False, timeout=60) as operator:
-        while True:
-            with suppress(httpx2.HTTPError):  # A visitor may have stopped the nodes. The next round tries again.
-                answer = await operator.post("/staff/devices")
-                if answer.status_code == HTTPStatus.UNAUTHORIZED:
-                    await operator.get("/staff/sign-in", params={"as": OPERATOR}, follow_redirects=True)
-                for device in answer.raise_for_status().json():
-                    if device["state"] == "waiting" and device["subject"] != NURSE:
-                        await operator.post("/staff/approve", json=device)
-            await trio.sleep(0.5)
+ROLES = {"doctor": PRACTITIONER, "desk": CLERK, "officer": OFFICER, "operator": OPERATOR}
 
 
 async def allow_treatment(stage: DemoStage, hospital: str) -> None:
@@ -102,12 +68,6 @@ async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
 def tables_of(stage: DemoStage, member: str) -> Tables:
     """Open the database of an organisation's custodian service."""
     return open_tables(stage.cluster.member(member).load_home(), stage.organisations[member].custodian)
-
-
-def share_identifiers(cluster: Cluster, member: str, system: str) -> None:
-    """Let a hospital find its patients at others, and be asked for them, by their identifiers in this system."""
-    with cluster.member(member).layout.config.open("a") as settings:
-        print("", "[vault]", f'identifiers = "{system}"', sep="\n", file=settings)
 
 
 def key_setting(stage: DemoStage, member: str) -> str:

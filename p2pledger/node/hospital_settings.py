@@ -90,6 +90,10 @@ class StaffSection(_Section, frozen=True):
     """Files of staff names from 'portal sign-names', for people who have no other name."""
     font: str = ""
     """A TrueType font for PDFs with letters outside Western European scripts."""
+    own_process: bool = False
+    """Whether you run 'portal staff serve' yourself, instead of leaving the consoles to the vault service. They then
+    open emergency notes and other hospitals' records even while that service is down.
+    """
 
 
 class NoticesSection(_Section, frozen=True):

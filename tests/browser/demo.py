@@ -11,7 +11,7 @@ from pathlib import Path
 
 from playwright.sync_api import Browser
 
-from p2pledger.demo.participants import A
+from p2pledger.demo.participants import B
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.visitor import SCREENSHOTS, Visitor
 
@@ -39,7 +39,7 @@ class Demo:
         visitor.sees("Complete up to")
         return visitor
 
-    def staff(self, role: str, hospital: str = A) -> Visitor:
+    def staff(self, role: str, hospital: str = B) -> Visitor:
         visitor = self.visit()
         visitor.press(hospital)
         visitor.go(role)

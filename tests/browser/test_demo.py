@@ -69,10 +69,10 @@ def test_a_newcomer_watches_the_network_and_searches_it(demo: Demo) -> None:
 
 
 def test_each_role_is_one_button_away(demo: Demo) -> None:
-    demo.patient().sees(f"{B}: Complete up to")
-    demo.staff("Doctor", B).sees("Patient's number")
+    demo.patient().sees(f"{A}: Complete up to")
+    demo.staff("Doctor", A).sees("Patient's number")
     clerk = demo.staff("Front desk")
-    clerk.type("Patient's number", PATIENT_NUMBERS[A])
+    clerk.type("Patient's number", PATIENT_NUMBERS[B])
     clerk.press("Find")
     clerk.sees("Fidel Bins")
     demo.staff("Privacy officer").sees("Reason given")
@@ -81,24 +81,24 @@ def test_each_role_is_one_button_away(demo: Demo) -> None:
 
 def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Demo) -> None:
     """The doctor works at the other hospital and has a new browser, so his name has to travel."""
-    doctor, name = demo.staff("Doctor", B), PEOPLE[PRACTITIONER]
+    doctor, name = demo.staff("Doctor", A), PEOPLE[PRACTITIONER]
     doctor.sees("Patient's number")
     doctor.go("In an emergency")
     doctor.type("Written reason", WRITTEN)
-    doctor.type("Patient's number", PATIENT_NUMBERS[B])
+    doctor.type("Patient's number", PATIENT_NUMBERS[A])
     doctor.press("Break the glass")
     doctor.sees(f"Records from {A} and {B}.")
     for fact in ("Lisinopril", "5.9 mmol/L"):
-        expect(doctor.page.get_by_role("row").filter(has_text=fact).first).to_contain_text(A)
+        expect(doctor.page.get_by_role("row").filter(has_text=fact).first).to_contain_text(B)
     doctor.misses("Loading…")
 
     patient = demo.patient()
-    patient.renews_until(f"{name}, {B}")
-    expect(item(patient, "lab results and letters").filter(has_text=DOCTOR)).to_contain_text("Opened up to 9 records")
+    patient.renews_until(f"{name}, {A}")
+    expect(patient.page.get_by_role("listitem").filter(has_text=DOCTOR).last).to_contain_text("Opened up to 7 records")
     patient.renews()  # The accesses at the two hospitals may be in different blocks.
     entries = patient.page.get_by_role("listitem").filter(has_text=name).filter(has_text="allergies")
     expect(entries).to_have_count(2)
-    entry = entries.filter(has_text=f"Records at {A}")
+    entry = entries.filter(has_text=f"Records at {B}")
     expect(entry).to_contain_text("Physician")
     entry.get_by_text("Why?").click()
     patient.sees(WRITTEN)
@@ -119,7 +119,7 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     searches_the_log(officer, name)
     officer.go("Disclosures")
     officer.sees("Accounting to print")
-    officer.type("Patient's number", PATIENT_NUMBERS[A])
+    officer.type("Patient's number", PATIENT_NUMBERS[B])
     assert officer.saves("Save the file").read_bytes().startswith(b"%PDF")
 
     patient.renews()
@@ -140,7 +140,7 @@ def test_an_officer_finds_a_search_by_name_in_a_german_console(demo: Demo) -> No
     officer.go("Datenschutz")
     can_use_anywhere(officer, "Dringendstes zuerst")
     officer.go("Suchen")
-    officer.type("Patientennummer", PATIENT_NUMBERS[A])
+    officer.type("Patientennummer", PATIENT_NUMBERS[B])
     officer.press("Suchen")
     expect(officer.page.get_by_role("row").filter(has_text="fidel")).to_contain_text(PEOPLE[PRACTITIONER])
     can_use_anywhere(officer, "Wer Patienten nach Name")
@@ -151,7 +151,7 @@ def test_an_officer_finds_a_search_by_name_in_a_german_console(demo: Demo) -> No
 
 def reviews(officer: Visitor, doctor: str) -> None:
     review = item(officer, WRITTEN)
-    for fact in ("Fidel Bins (1001)", doctor, f"Physician, {B}"):
+    for fact in ("Fidel Bins (2001)", doctor, f"Physician, {A}"):
         expect(review).to_contain_text(fact)
     item(officer, DOCTOR).get_by_text("List the records").click()
     can_use_anywhere(officer, "Medication request, 1977-11-01")
@@ -186,7 +186,7 @@ def searches_the_log(officer: Visitor, doctor: str) -> None:
     officer.sees("3 accesses")
     officer.misses(doctor)
     assert officer.saves("Export as CSV").read_text().count(DOCTOR) == 3
-    officer.type("Patient's number", PATIENT_NUMBERS[A])
+    officer.type("Patient's number", PATIENT_NUMBERS[B])
     officer.choose("Only emergencies")
     officer.type("Last day", officer.page.evaluate("new Date().toLocaleDateString('sv')"))
     officer.press("Search")
@@ -228,7 +228,7 @@ def test_a_deletion_is_requested_and_decided_without_a_file(demo: Demo) -> None:
     officer.can_use(f"Accepted in part by {PEOPLE[OFFICER]}")
     expect(earlier).to_have_count(0)
     patient.page.reload()
-    patient.sees("Being deleted. A part is kept.")
+    patient.sees("Being deleted. B part is kept.")
     patient.sees("Refused.")
 
 
@@ -247,12 +247,12 @@ def test_a_waiting_device_moves_on_when_the_operator_approves_it(demo: Demo) -> 
 
 def test_records_open_while_the_hospitals_own_node_is_stopped(demo: Demo) -> None:
     newcomer = demo.visit()
-    item(newcomer, A).get_by_role("button", name="Stop this node").click()
+    item(newcomer, B).get_by_role("button", name="Stop this node").click()
     try:
-        expect(item(newcomer, A)).to_contain_text("No answer")
+        expect(item(newcomer, B)).to_contain_text("No answer")
         demo.staff("Operator").sees("p2pledger start")
         doctor = demo.staff("Doctor")
-        doctor.type("Patient's number", PATIENT_NUMBERS[A])
+        doctor.type("Patient's number", PATIENT_NUMBERS[B])
         doctor.page.keyboard.press("Enter")
         doctor.sees("Anaphylaxis")
     finally:
@@ -262,7 +262,7 @@ def test_records_open_while_the_hospitals_own_node_is_stopped(demo: Demo) -> Non
 
 def test_the_chain_survives_its_primary_and_stalls_without_a_quorum(demo: Demo) -> None:
     newcomer = demo.visit()
-    switch = demo.address.replace("?network", f"demo/nodes/{A}/stop")
+    switch = demo.address.replace("?network", f"demo/nodes/{B}/stop")
     assert newcomer.page.request.post(switch).status == 403, "only the demo's own page may stop a node"
     first = item(newcomer, "Primary").get_by_role("heading").inner_text()
     item(newcomer, first).get_by_role("button", name="Stop this node").click()

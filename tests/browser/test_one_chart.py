@@ -4,6 +4,7 @@ The tests share one consortium, and run in order: later ones add permissions and
 """
 
 import re
+import signal
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
@@ -206,7 +207,7 @@ def test_a_second_signature_opens_another_hospitals_server(hospitals: Hospitals)
 
 
 def test_a_hospital_that_is_down_is_named_and_the_note_still_opens(hospitals: Hospitals) -> None:
-    hospitals.vaults[B].process.kill()
+    hospitals.region.lakeside.stop("vault", by=signal.SIGKILL)
     doctor = hospitals.doctor(A)
     breaks_the_glass(doctor, PATIENT_NUMBER)
     expect(row(doctor, "Penicillin")).to_be_visible()
@@ -216,7 +217,7 @@ def test_a_hospital_that_is_down_is_named_and_the_note_still_opens(hospitals: Ho
     looks(doctor, f"Records from {A}.", "down")
     assert f"{B} did not answer." in prints(doctor)
 
-    hospitals.vaults[A].process.kill()
+    hospitals.region.city.stop("vault", by=signal.SIGKILL)
     doctor.press("Close the chart")
     breaks_the_glass(doctor, PATIENT_NUMBER)
     expect(alert(doctor, f"{A} did not answer.")).to_be_visible()

@@ -193,12 +193,13 @@ class DeskOptions:
 
     def _setup(self, needed_for: str) -> "GatewaySetup":
         from p2pledger.cli.services.gateway import load_gateway_setup
+        from p2pledger.hospital.derived import own_gateway
 
-        if self.gateway is None:
+        if (folder := self.gateway or own_gateway(self.connection.home())) is None:
             raise InvalidInput(f"{needed_for} needs the gateway's folder: add --gateway FOLDER")
-        setup = load_gateway_setup(self.connection.session, self.gateway)
+        setup = load_gateway_setup(self.connection.session, folder)
         if setup.card.organisation != self.connection.home().card.organisation:
-            raise InvalidInput(f"{self.gateway} is a gateway of {setup.card.name}, not of this home's organisation")
+            raise InvalidInput(f"{folder} is a gateway of {setup.card.name}, not of this home's organisation")
         return setup
 
 
@@ -210,7 +211,7 @@ def with_desk(command: Callable[..., Any]) -> Callable[..., Any]:
         type=click.Path(file_okay=False, path_type=Path),
         envvar="P2PLEDGER_GATEWAY",
         metavar="FOLDER",
-        help="The gateway's folder, which Patient/ID and --clerk need. [env: P2PLEDGER_GATEWAY]",
+        help="The gateway's folder, which Patient/ID and --clerk need. [default: the home's; env: P2PLEDGER_GATEWAY]",
     )
     @with_connection
     @functools.wraps(command)

@@ -18,7 +18,8 @@ from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.hospital import derived
 from p2pledger.hospital.findings import watch_findings
 from p2pledger.hospital.naming import require_same_naming
-from p2pledger.node.config import Config
+from p2pledger.node.config import Address, Config
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
 from p2pledger.service.register import with_listing
@@ -50,6 +51,13 @@ def _check_sections(connection: Connection) -> None:
         from p2pledger.gateway.config import check_role_limits
 
         check_role_limits(RoleLimitTable.of_home(config))
+    if host := config.hospital.host:
+        try:
+            Address.parse(str(Address(host.strip("[]"), 1)))
+        except ConfigError as error:
+            raise ConfigError(
+                f"hospital.host = {host!r} must be a DNS name or an IP address, without a port"
+            ) from error
     if config.is_hospital and config.adt.systems:
         require_adt_library()
     if config.gateway or config.portal.base:
@@ -59,10 +67,7 @@ def _check_sections(connection: Connection) -> None:
 
         validate_config(derived.gateway_settings(home), f"[gateway] in {home.layout.config}")
     if config.portal.base:
-        from p2pledger.portal.servers import origin_of
-
-        for text in derived.portal_options(home).servers:
-            origin_of(text.partition("=")[2])
+        _check_portal(home)
     if config.staff.base:
         staff_server(connection, derived.staff_options(home))
     if config.notices.smtp:
@@ -74,6 +79,20 @@ def _check_sections(connection: Connection) -> None:
         from p2pledger.scim.server import scim_port
 
         scim_port(config.scim, home.layout.root)
+
+
+def _check_portal(home: Home) -> None:
+    from p2pledger.portal.gateway_client import PortalGateway
+    from p2pledger.portal.servers import origin_of
+    from p2pledger.portal.staff.sign_in import is_secure_url
+
+    options, base = derived.portal_options(home), home.config.portal.base
+    if not is_secure_url(base):
+        raise ConfigError(f"portal.base = {base!r} must be an https URL; http is allowed only for localhost")
+    for text in options.servers:
+        origin_of(text.partition("=")[2])
+    for text in options.gateways:
+        PortalGateway(text.partition("=")[2])
 
 
 def further_services(connection: Connection, node: OwnNode, vault: Vault) -> dict[str, Serve]:
@@ -106,9 +125,10 @@ def further_services(connection: Connection, node: OwnNode, vault: Vault) -> dic
         await serve_scim(home, config.scim, service)
 
     known: dict[str, Serve] = {"adt": adt, "staff": staff, "notices": notices, "scim": scim}
+    is_apart = {"adt": not config.is_hospital, "staff": config.staff.own_process}
     found = {
         one.kind: with_listing(known[one.kind], home.layout.root, replace(one, is_configured=True))
         for one in derived.configured_services(config)
-        if one.kind in known and (one.kind != "adt" or config.is_hospital)
+        if one.kind in known and not is_apart.get(one.kind)
     }
     return found | ({"doctor": partial(watch_findings, home)} if config.ops.doctor_every_s else {})

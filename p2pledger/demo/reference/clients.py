@@ -30,8 +30,13 @@ class Console:
             timeout=WAIT_S_MAX,
             verify=ssl.create_default_context(),
         )
-        self.http.get("/staff/sign-in", params={"as": subject}, follow_redirects=True).raise_for_status()
+        self.subject = subject
         self.key: SigningKey | None = None
+        self.sign_in()
+
+    def sign_in(self) -> None:
+        """Go through the identity provider, as after the end of a session."""
+        self.http.get("/staff/sign-in", params={"as": self.subject}, follow_redirects=True).raise_for_status()
 
     def post(self, call: str, **body: object) -> httpx2.Response:
         """Make one of the page's calls, from this person's device if there is one."""

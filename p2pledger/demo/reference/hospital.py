@@ -115,7 +115,7 @@ class RunningMember:
 class Hospital(RunningMember):
     """A member with all services."""
 
-    def install(self, mode: Mode, upstream: str | None, *, has_pages: bool) -> None:
+    def install(self, mode: Mode, upstream: str | None, settings: Mapping[str, object], *, has_pages: bool) -> None:
         """Start the hospital's own systems, and write config.toml and the staff list."""
         self.mode, self.authority = mode, self.name.split()[0].upper()
         self.record_numbers = f"https://{self.authority.lower()}.example/mrn"
@@ -162,6 +162,9 @@ class Hospital(RunningMember):
                 }
             )
             self.commands["portal"] = ["portal", "serve", "--folder", f"{self.home}-portal"]
+        self.configure(settings)
+        if self.settings.get("staff", {}).get("own_process"):
+            self.commands["staff"] = ["portal", "staff", "serve", "--home", self.home, "--ops-listen", at["staff ops"]]
         self.ready_urls |= {name: f"{self.url(f'{name} ops')}/readyz" for name in ("vault", "portal", "staff")}
         self.ready_urls["gateway"] = f"{self.gateway}/metadata"
 
@@ -190,10 +193,15 @@ class Hospital(RunningMember):
         for patient, *records in charts:
             first, *others = patient["identifier"]
             numbered = patient | {"identifier": [{**first, "system": self.record_numbers}, *others]}
-            if (code := send_adt(("127.0.0.1", self.ports["adt"]), admission(numbered, self.authority))) != "AA":
-                raise ProcessFailed(f"the admission was answered with {code}; see {self.log('vault')}")
-            self.ids[first["value"]] = patient["id"] if self.mode == "overlay" else first["value"]
+            self.admit(numbered)
             self.store(first["value"], [numbered, *records])
+
+    def admit(self, patient: Resource) -> None:
+        """Send the admission for a Patient, whose first identifier is the record number."""
+        if (code := send_adt(("127.0.0.1", self.ports["adt"]), admission(patient, self.authority))) != "AA":
+            raise ProcessFailed(f"the admission was answered with {code}; see {self.log('vault')}")
+        number = patient["identifier"][0]["value"]
+        self.ids[number] = patient["id"] if self.mode == "overlay" else number
 
     def store(self, number: str, records: Sequence[Resource]) -> None:
         """Add records to an admitted patient's chart."""

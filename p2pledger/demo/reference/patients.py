@@ -35,11 +35,11 @@ def add_ward(hospital: Hospital, beds: int = 40) -> list[str]:
 
 def add_shared_patient(region: Region) -> Person:
     """Add a patient of both hospitals, who has joined both with one wallet. His national number links his charts."""
-    sample, *history = _resources(bundle_of("Fidel_Bins"))
-    stay = _resources(ward_bundle(SHARED_AT_CITY))
+    sample, *history = resources_of(bundle_of("Fidel_Bins"))
+    stay = resources_of(ward_bundle(SHARED_AT_CITY))
     region.city.keep(stay)
     region.lakeside.keep([numbered(sample, SHARED_AT_LAKESIDE), *history])
-    region.lakeside.store(SHARED_AT_LAKESIDE, _resources(clinic_bundle()))
+    region.lakeside.store(SHARED_AT_LAKESIDE, resources_of(clinic_bundle()))
     patient = region.city.join(SHARED_AT_CITY)
     region.lakeside.join(SHARED_AT_LAKESIDE, patient)
     return patient
@@ -69,5 +69,6 @@ def add_child(hospital: Hospital, witness: Hospital) -> Person:
     return parent
 
 
-def _resources(bundle: bytes) -> charts.Chart:
+def resources_of(bundle: bytes) -> charts.Chart:
+    """Return a Bundle's resources, with their references resolved as a server would."""
     return [json.loads(one.data) for one in R4Server([bundle]).records.values()]

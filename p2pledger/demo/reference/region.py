@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from itertools import permutations
 from pathlib import Path
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.demo.participants import MEMBERS, A, B
 from p2pledger.demo.reference.hospital import Hospital, Mode, RunningMember
 from p2pledger.demo.reference.launcher import Launcher
@@ -19,6 +20,8 @@ class Plan:
     """Where City Hospital, and Lakeside Hospital if there is one, keep their records."""
     validators: int = 0
     """With 4, the chain survives the loss of a node. By default, only the hospitals are members."""
+    rules: int = PROTOCOL_VERSION
+    """The protocol version, 3 or later."""
     has_pages: bool = True
     """Whether to run portal, consoles and notices, which need `make pages`."""
     upstream: str | None = None
@@ -62,8 +65,9 @@ def open_region(folder: Path, plan: Plan | None = None) -> Iterator[Region]:
         for name in members.keys() - hospitals.keys():
             members[name].run("member", "publish", "--host", "127.0.0.1")
         for hospital, mode in zip(hospitals.values(), plan.modes, strict=True):
-            hospital.install(mode, plan.upstream if hospital.name == A else None, has_pages=plan.has_pages)
-            hospital.configure(plan.settings)
+            hospital.install(
+                mode, plan.upstream if hospital.name == A else None, plan.settings, has_pages=plan.has_pages
+            )
         _set_up(list(hospitals.values()))
         for hospital in hospitals.values():
             hospital.start()
@@ -74,6 +78,7 @@ def _found(launcher: Launcher, folder: Path, plan: Plan) -> dict[str, Path]:
     parameters = {"heartbeat_ms": 2_000, "default_policy": "all-normal", **plan.parameters}
     options = [f"--member={name}:{kind}" for name, kind in MEMBERS[: max(plan.validators, len(plan.modes))]]
     options += [f"--param={name}={value}" for name, value in parameters.items()]
+    options += [f"--rules={plan.rules}"]
     created = launcher.run("genesis", "create-local", folder, "--name=Demo consortium", "--base-port=0", *options)
     return {name: Path(one["home"]) for (name, _), one in zip(MEMBERS, created.checked().json, strict=False)}
 

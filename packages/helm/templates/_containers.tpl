@@ -109,7 +109,7 @@
     - {name: portal-secret, mountPath: /run/secrets/portal, readOnly: true}
     {{- end }}
 {{- end }}
-{{- if and (.Values.staff).enabled (not (.Values.settings).staff) }}
+{{- if and (.Values.staff).enabled (or (not (.Values.settings).staff) .Values.settings.staff.own_process) }}
 - name: staff
   {{- include "p2pledger.serviceContainer" . | nindent 2 }}
   {{- include "p2pledger.asChild" . | nindent 2 }}
@@ -124,7 +124,7 @@
     {{- range .Values.staff.extraArgs | default (list) }}
     - {{ . | quote }}
     {{- else }}
-    {{- fail "the staff consoles need an identity provider; set staff.extraArgs" }}
+    {{- if not (.Values.settings).staff }}{{ fail "the staff consoles need an identity provider; set staff.extraArgs" }}{{ end }}
     {{- end }}
   {{- include "p2pledger.alive" "7419/ledger.json" | nindent 2 }}
   {{- include "p2pledger.serviceEnvironment" . | nindent 2 }}

@@ -28,6 +28,7 @@ import org.eclipse.jetty.ee10.servlet.ServletContextHandler;
 import org.eclipse.jetty.ee10.servlet.ServletHolder;
 import org.eclipse.jetty.server.Server;
 import org.eclipse.jetty.server.ServerConnector;
+import com.zaxxer.hikari.HikariDataSource;
 import org.h2.jdbcx.JdbcConnectionPool;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -45,6 +46,9 @@ import org.springframework.transaction.annotation.EnableTransactionManagement;
 @Import({JpaR4Config.class, HapiJpaConfig.class, JpaBatch2Config.class, Batch2JobsConfig.class,
         SubscriptionChannelConfig.class, ThreadPoolFactoryConfig.class})
 public class JpaServer {
+    /** The JDBC URL of a PostgreSQL database to use instead, or null. */
+    private static final String POSTGRES = System.getenv("JPA_POSTGRES_URL");
+
     /** With -Dterminology=true it has $expand, and the full-text index that filters need. */
     private static final boolean TERMINOLOGY = Boolean.getBoolean("terminology");
 
@@ -71,6 +75,12 @@ public class JpaServer {
 
     @Bean
     DataSource dataSource() {
+        if (POSTGRES != null) {
+            var server = new HikariDataSource();
+            server.setJdbcUrl(POSTGRES);
+            server.setMaximumPoolSize(20);
+            return server;
+        }
         var pool = JdbcConnectionPool.create("jdbc:h2:mem:fhir;DB_CLOSE_DELAY=-1", "sa", "");
         pool.setMaxConnections(40);
         return pool;
@@ -83,7 +93,7 @@ public class JpaServer {
         factory.setPersistenceUnitName("fhir");
         factory.setDataSource(dataSource());
         factory.setJpaPropertyMap(Map.of(
-                "hibernate.dialect", "ca.uhn.fhir.jpa.model.dialect.HapiFhirH2Dialect",
+                "hibernate.dialect", "ca.uhn.fhir.jpa.model.dialect.HapiFhir" + (POSTGRES == null ? "H2" : "Postgres") + "Dialect",
                 "hibernate.hbm2ddl.auto", "update",
                 "hibernate.search.backend.type", "lucene",
                 "hibernate.search.backend.directory.type", "local-heap",
