@@ -1184,6 +1184,7 @@ NAMES: dict[str, str] = {
     "portal.app.Guarded": "portal.app.SecurityHeaders",
     "portal.app.FOR_ANY_PAGE": "portal.app.ALLOW_ANY_ORIGIN",
     "portal.app.pages_app": "portal.app.portal_app",
+    "portal.staff.organisation.console_key": "custodian.console_key.console_key",
     "portal.app.serve_pages": "portal.app.serve_portal",
     "portal.assets_path.require_pages": "portal.assets_path.require_portal",
     "portal.notices.smtp.SILENCE_S": "portal.notices.smtp.REPLY_TIMEOUT_S",

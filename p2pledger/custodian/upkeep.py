@@ -23,6 +23,7 @@ from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.staff_file import staff_files
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
 from p2pledger.node.home.home import Home
+from p2pledger.primitives.errors import ConfigError
 from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnreachable
 from p2pledger.vault.bucket import BucketStore
@@ -116,4 +117,10 @@ async def _repeat(task: str, work: Callable[[], Awaitable[object]], *, until_don
                 scope.cancel()
 
     with trio.CancelScope() as scope:
-        await repeat(task, EVERY_S, attempt, lambda reason: log.error("upkeep_failed", task=task, reason=reason))
+        await repeat(
+            task,
+            EVERY_S,
+            attempt,
+            lambda reason: log.error("upkeep_failed", task=task, reason=reason),
+            fatal=(ConfigError,),
+        )

@@ -14,7 +14,7 @@ import trio
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.primitives.errors import P2PLedgerError
 
 FAILING_METRIC = "p2pledger_job_failing_seconds"
 
@@ -54,11 +54,18 @@ current_board: ContextVar[JobBoard] = ContextVar("current_board")
 """The board of the runner under which this task was started."""
 
 
-async def repeat(name: str, every_s: float, work: Work, log_failure: Callable[[str], object] | None = None) -> NoReturn:
+async def repeat(
+    name: str,
+    every_s: float,
+    work: Work,
+    log_failure: Callable[[str], object] | None = None,
+    *,
+    fatal: tuple[type[Exception], ...] = (),
+) -> NoReturn:
     """Run `work` now, and again `every_s` after each run has ended, until cancelled.
 
     A failure of ours is logged when it begins or changes its kind, by `log_failure` if the job has a log event of its
-    own. ConfigError ends the service, because only an operator can correct it.
+    own. Only the errors in `fatal` end the service.
     """
     job, board, failure = _Job(name), current_board.get(JobBoard()), None
     board.jobs.append(job)
@@ -67,7 +74,7 @@ async def repeat(name: str, every_s: float, work: Work, log_failure: Callable[[s
             try:
                 await work()
                 job.succeeded_s, job.failing_since_s, failure = time.time(), None, None
-            except ConfigError:
+            except fatal:
                 raise
             except (P2PLedgerError, trio.TooSlowError) as error:
                 if type(error) is not failure:

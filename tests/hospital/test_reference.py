@@ -52,9 +52,8 @@ def test_the_standard_patients_are_as_described(reference):
     assert sum(one.json()["total"] for one in counts) == 20_000
     assert city.http.get(f"{city.upstream}/Encounter?location=Location/{charts.WARD}&_count=0").json()["total"] == 40
     assert city.results("3040") == ["3040-result-0-0"]
-    assert city.pid(patients.PARENT) in str(
-        city.run("consent", "proxy", "show", "--pid", city.pid(patients.CHILD), "--proxy", city.pid(patients.PARENT))
-    )
+    pair = ["--pid", city.pid(patients.CHILD), "--proxy", city.pid(patients.PARENT)]
+    assert city.run("consent", "proxy", "show", *pair)["kind"] == "parent"
     for hospital, number in ((city, patients.SHARED_AT_CITY), (lakeside, patients.SHARED_AT_LAKESIDE)):
         assert hospital.console(CLERK)("desk/find", patient=number)["state"] == "claimed"
         assert "Penicillin" in hospital.read(f"AllergyIntolerance?patient={hospital.ids[number]}").text

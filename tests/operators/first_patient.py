@@ -9,9 +9,9 @@ import httpx2
 
 from p2pledger.demo.reference import charts
 from p2pledger.demo.reference.clients import Console, admission, send_adt
+from p2pledger.demo.reference.launcher import until
 from p2pledger.wallet.keyring import Wallet
 from tests.operators.pages import SET_UP, follows
-from p2pledger.demo.reference.launcher import until
 
 CHART = charts.plain("4711")
 CHART[0]["identifier"][0]["system"] = "https://city.example/mrn"
@@ -31,7 +31,11 @@ def admit_read_and_block(operator, issuer, *, consent):
     patient = _person(host, "patient")
     patient(f"wallet claim '{_code_from_desk(host)}'")
     (doctor,) = until(
-        lambda: {one["person"] for one in patient("audit log") if one["purpose"] == "TREAT" and one["decision"] == "allowed"}, "she sees it", 5
+        lambda: {
+            one["person"] for one in patient("audit log") if one["purpose"] == "TREAT" and one["decision"] == "allowed"
+        },
+        "she sees it",
+        5,
     )
     patient(f"consent block --actor person:{doctor} --yes")
     host.succeed("sleep 1")  # What the first guarantee allows.

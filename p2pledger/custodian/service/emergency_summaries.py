@@ -18,9 +18,10 @@ from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
-from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, ProofError, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.records.emergency import PreparedOpening, read_capsule
+from p2pledger.service.jobs import repeat
 from p2pledger.vault.custodian_wire import (
     OpenSummary,
     PreparedReply,
@@ -116,12 +117,13 @@ class Summaries:
 
     async def anchor_always(self) -> None:
         """Periodically report to the chain the emergency summaries that were opened offline, until cancelled."""
-        while True:
-            await trio.sleep(ANCHOR_EVERY_S)
-            try:
-                await self.anchor()
-            except P2PLedgerError as error:
-                _log.warning("emergency_openings_not_anchored", reason=str(error))
+        await trio.sleep(ANCHOR_EVERY_S)
+        await repeat(
+            "emergency openings",
+            ANCHOR_EVERY_S,
+            self.anchor,
+            lambda why: _log.warning("emergency_openings_not_anchored", reason=why),
+        )
 
     async def anchor(self) -> int:
         """Report to the chain the offline openings of emergency summaries that it lacks, and return their number."""

@@ -27,6 +27,7 @@ from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, StoreError, Unavailable
+from p2pledger.service.jobs import repeat
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry
 from p2pledger.wallet.keyring import Custodian
@@ -203,13 +204,13 @@ class PatientRegistry:
 
     async def send_always(self) -> None:
         """Keep sending what the chain has not confirmed yet, until cancelled."""
-        while True:
-            await trio.sleep(SEND_EVERY_S)
-            try:
-                await self.merge_provisional()
-                await self.sender.send_all(skip=self._sending)
-            except P2PLedgerError as error:
-                log.warning("enrolment_waits", reason=str(error))
+
+        async def send() -> None:
+            await self.merge_provisional()
+            await self.sender.send_all(skip=self._sending)
+
+        await trio.sleep(SEND_EVERY_S)
+        await repeat("enrolments", SEND_EVERY_S, send, lambda why: log.warning("enrolment_waits", reason=why))
 
     async def _try_sending(self, new: Sequence[bytes], changed: Sequence[bytes], wait_s: float) -> None:
         """Send the enrolments of `new` and the merges of `changed`, leaving to `send_always` what takes too long."""

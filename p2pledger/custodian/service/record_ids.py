@@ -16,12 +16,13 @@ import trio
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.database import Tables
 from p2pledger.fhir.identity import is_server
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, StoreError, Unavailable
+from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.batch_feed import BatchFeed
 from p2pledger.records.id_rows import VARIOUS, IdRows, IdUse, indexed_names, is_directory, mark
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
+from p2pledger.service.jobs import repeat
 from p2pledger.vault.custodian_wire import FindSharedIds, ListChanged, SharedIdsReply
 
 T = TypeVar("T")
@@ -59,16 +60,10 @@ class RecordIds:
 
     async def follow_always(self) -> None:
         """Build the index and keep it up to date, so that lookups find little to do. Runs until cancelled."""
-        failure, self._is_building = "", True  # The first round compares all batches with the rows.
-        while True:
-            try:
-                await self._build()
-                failure = ""
-            except P2PLedgerError as error:
-                if failure != type(error).__name__:
-                    _log.warning("record_ids_not_indexed", reason=str(error))
-                failure = type(error).__name__
-            await trio.sleep(_FOLLOW_EVERY_S)
+        self._is_building = True  # The first round compares all batches with the rows.
+        await repeat(
+            "record ids", _FOLLOW_EVERY_S, self._build, lambda why: _log.warning("record_ids_not_indexed", reason=why)
+        )
 
     async def _build(self) -> None:
         report_at_s = trio.current_time()

@@ -32,6 +32,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
+from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.vault.staff_wire import (
@@ -129,13 +130,12 @@ class Staff:
 
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
-        while True:
-            try:
-                await self.load_deferred()
-                await self.submit_deferred()
-            except P2PLedgerError as error:
-                log.warning("staff_waits", reason=str(error))
-            await trio.sleep(REGISTER_RETRY_S)
+
+        async def retry() -> None:
+            await self.load_deferred()
+            await self.submit_deferred()
+
+        await repeat("staff registrations", REGISTER_RETRY_S, retry, lambda why: log.warning("staff_waits", reason=why))
 
     async def load_deferred(self) -> None:
         """Load the staff registrations that an earlier run or another service has deferred. Raises StoreError."""
@@ -347,12 +347,10 @@ class Staff:
         with suppress(P2PLedgerError):  # After an upgrade, note who has each account before the list can change.
             staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
             await trio.to_thread.run_sync(StaffAccounts(self.tables, staff, self.ledger().time.now_ms()).settle)
-        while True:
-            await trio.sleep(CHECK_EVERY_S)
-            try:
-                await self.check()
-            except P2PLedgerError as error:
-                log.warning("staff_not_checked", reason=str(error))
+        await trio.sleep(CHECK_EVERY_S)
+        await repeat(
+            "staff checks", CHECK_EVERY_S, self.check, lambda why: log.warning("staff_not_checked", reason=why)
+        )
 
     async def suspend_deactivated_always(self) -> None:
         """Suspend people within seconds of their deactivation over SCIM, even while the file is unusable."""

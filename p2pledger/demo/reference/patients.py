@@ -37,6 +37,9 @@ def add_shared_patient(region: Region) -> Person:
     """Add a patient of both hospitals, who has joined both with one wallet. His national number links his charts."""
     sample, *history = resources_of(bundle_of("Fidel_Bins"))
     stay = resources_of(ward_bundle(SHARED_AT_CITY))
+    for hospital in region.hospitals.values():  # The built-in tables lack a third of the sample's codes.
+        (hospital.home / "labels").mkdir(0o700, exist_ok=True)
+        (hospital.home / "labels" / "settings.toml").write_text("unclassified_percent_max = 50\n")
     region.city.keep(stay)
     region.lakeside.keep([numbered(sample, SHARED_AT_LAKESIDE), *history])
     region.lakeside.store(SHARED_AT_LAKESIDE, resources_of(clinic_bundle()))

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import structlog
 import trio
 
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.people.staff_records import Enrolled
 from p2pledger.custodian.service import staff
@@ -17,7 +18,7 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.staff_list import StaffList
 from p2pledger.custodian.service.staff_names import StaffNames, name_statement
 from p2pledger.portal.staff.devices import StaffDevices, all_devices
-from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import ChainId

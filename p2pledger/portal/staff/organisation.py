@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from pathlib import Path
 from urllib.parse import quote
 
@@ -18,14 +17,14 @@ from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.http.portal_wire import ENROL_TARGET, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
-from p2pledger.wallet.keyring import Custodian, OrganisationWallet
+from p2pledger.wallet.keyring import OrganisationWallet
 
 _SIGNED_FOR_MS = 5 * 60_000
 _FURTHER_S, _UNKNOWN_S = 3.0, 20.0
@@ -121,6 +120,4 @@ class Employer:
         return found
 
 
-def console_key(custodian: Custodian) -> SigningKey:
-    """Derive the key with which the consoles authenticate to vault services. Rotating the account key keeps it."""
-    return SigningKey(blake2b(b"consoles", key=custodian.handle_key, digest_size=32, person=b"p2pl/console/1").digest())
+__getattr__ = names_of(__name__)

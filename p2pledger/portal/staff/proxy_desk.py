@@ -14,12 +14,12 @@ import trio
 from msgspec import Meta
 
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.service.proxy_changes import ChangeState, ProxyChanges, StoredChange, organisation_of
 from p2pledger.health import state_keys
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke, decode_proxy
 from p2pledger.health.consent.proxy_rules import rules_of
 from p2pledger.portal.staff.desk import DeskConsole
-from p2pledger.portal.staff.organisation import console_key
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.client import RequestableRecords
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.health.consent.purposes import Purpose
@@ -44,7 +45,7 @@ from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.errors import FactorNeeded, Outage, PassOnly
 from p2pledger.portal.staff.open_emergencies import Emergency, OpenEmergencies
-from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import VaultSession, open_vault_session

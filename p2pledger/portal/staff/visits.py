@@ -12,10 +12,11 @@ from dataclasses import dataclass
 import msgspec
 import trio
 
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ActorOpening, actor_commit, decode_consent
-from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import open_vault_session
 from p2pledger.primitives.codec import encode
