@@ -16,6 +16,7 @@ from p2pledger.node.home.last_backup import DEPOSIT_KEYS, LastBackup, key_hashes
 from p2pledger.primitives.errors import P2PLedgerError
 
 _ANSWER_S = 5.0
+_OVERDUE_MS = 2 * 24 * 3600 * 1000
 
 
 async def check_log_copies(home: Home, ledger: LedgerClient | None, _now_ms: int) -> Checkup:
@@ -50,10 +51,12 @@ async def check_log_copies(home: Home, ledger: LedgerClient | None, _now_ms: int
     return health
 
 
-async def check_last_backup(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
-    """Fail if the newest backup was incomplete, or lacks a key that the home has now."""
+async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
+    """Fail if the newest backup is overdue, was incomplete, or lacks a key that the home has now."""
     health = Checkup(home.card.name)
     try:
+        if home.config.backup.to:
+            _check_schedule(health, home, now_ms)
         last = read_last_backup(home.layout) or _unrecorded_backup(home)
         lacking = [] if last is None else keys_lacking(last.keys, home.layout.root)
     except (P2PLedgerError, OSError) as error:
@@ -68,6 +71,16 @@ async def check_last_backup(home: Home, _ledger: LedgerClient | None, _now_ms: i
     elif lacking:
         health.note(f"its newest backup lacks a newer deposit key: {', '.join(lacking)}", remedy)
     return health
+
+
+def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
+    """Every backup of a member has one of its vault, even if that is empty. Before the first, the home's age counts."""
+    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    if now_ms - (sets[-1].created_ms if sets else home.layout.card.stat().st_mtime * 1000) > _OVERDUE_MS:
+        remedy = "run 'p2pledger member backup', and read the log of p2pledger-backup"
+        health.fail("the nightly backup has not been made for more than two days", remedy)
+    elif not sets:
+        health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
 
 
 def _unrecorded_backup(home: Home) -> LastBackup | None:

@@ -45,7 +45,7 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
         roots = await trio.to_thread.run_sync(partial(committed_roots, home, SAMPLE), abandon_on_cancel=True) or {}
         if roots or home.config.has_staff_readers:
             await _check_service(health, home)
-            if not home.config.vault.own_node:  # Backups are made in the node's home.
+            if not (home.config.vault.own_node or home.config.backup.to):  # `check_last_backup` knows of schedules.
                 _check_backups(health, home, now_ms)
         if roots:
             await _check_vault(health, home, roots)
@@ -147,14 +147,7 @@ async def _check_service(health: Checkup, home: Home) -> None:
 def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
     sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
     days = (now_ms - sets[-1].created_ms) // _DAY_MS if sets else None
-    if home.config.backup.to:
-        since_ms = sets[-1].created_ms if sets else int(home.layout.card.stat().st_mtime * 1000)
-        if now_ms - since_ms > 2 * _DAY_MS:
-            remedy = "run 'p2pledger member backup', and read the log of p2pledger-backup"
-            health.fail("the nightly backup has not been made for more than two days", remedy)
-        elif not sets:
-            health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
-    elif days is None or days > BACKUP_DAYS_MAX:
+    if days is None or days > BACKUP_DAYS_MAX:
         reason = "its vault has no backup" if days is None else f"its vault's newest backup is {days} days old"
         health.note(reason, "run 'p2pledger member backup --to FOLDER' every day")
 

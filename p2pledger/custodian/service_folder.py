@@ -85,11 +85,8 @@ def _write(home: Home, layout: Layout, nodes: Sequence[Address]) -> None:
 
 def _named_in_settings(home: Home) -> Iterator[Path]:
     """Yield the files in the home that the services' settings name by a relative path."""
-    config = home.config
-    names = [config.store.password_file, config.adt.certificate, config.adt.client_ca, config.scim.certificate]
-    names += [config.staff.client_secret, config.staff.font, *config.staff.names, config.notices.authorities]
-    for name in dict.fromkeys(names):
-        if name and not Path(name).is_absolute() and ".." not in Path(name).parts:
+    for name in home.config.service_files:
+        if not Path(name).is_absolute() and ".." not in Path(name).parts:
             yield home.layout.root / name
 
 

@@ -135,7 +135,7 @@ def _check_room(home: Home, folder: Path) -> None:
 def _named_in_settings(home: Home) -> list[Path]:
     """Return the files inside the home that its settings name, relative to the home."""
     config, root = home.config, home.layout.root.absolute()
-    named = config.vault.staff, config.adt.certificate, config.adt.client_ca, config.store.password_file
+    named = config.vault.staff, *config.service_files
     paths = (Path(normpath(root / one)) for one in named)
     return [path.relative_to(root) for path in paths if path.is_relative_to(root) and path.is_file()]
 

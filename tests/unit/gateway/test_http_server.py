@@ -2,6 +2,7 @@
 
 import ssl
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import httpx2
 import pytest
 import trio
+import trio.testing
 from anycorn.config import Config
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -26,6 +28,7 @@ from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http import connection, server
 from p2pledger.http.memory import MemoryBudget, MemoryLimit, reserve
+from p2pledger.http.service import port_config
 
 MIB = 1024 * 1024
 LONG = b"x" * (32 * MIB)
@@ -230,3 +233,23 @@ def own_certificate() -> bytes:
     )
     form = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     return made.public_bytes(serialization.Encoding.PEM) + key.private_bytes(serialization.Encoding.PEM, *form)
+
+
+async def test_only_a_used_connection_to_an_uncrowded_port_may_idle_for_long(nursery, monkeypatch):
+    monkeypatch.setattr("p2pledger.http.connection.SHORT_IDLE_S", 1)
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
+    (url,) = await nursery.start(server.serve_at, Response(status_code=204), port_config("127.0.0.1:0"))
+    connect = partial(trio.open_tcp_stream, "127.0.0.1", int(url.rpartition(":")[2]))
+
+    async def ask(stream):
+        await stream.send_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert (await stream.receive_some()).startswith(b"HTTP/1.1 204")
+
+    async with await connect() as first:
+        await ask(first)
+        await trio.testing.wait_all_tasks_blocked()
+        async with await connect() as second, await connect() as silent:
+            await ask(second)
+            with trio.fail_after(60):
+                assert await second.receive_some() == await silent.receive_some() == b""
+        await ask(first)

@@ -13,6 +13,9 @@ from starlette.responses import PlainTextResponse
 
 from p2pledger.custodian import member_checks, record_checks
 from p2pledger.custodian.adt.listener import Listener
+from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.copy_checks import check_last_backup
+from p2pledger.custodian.daemon import own_store
 from p2pledger.demo.gateway import served
 from p2pledger.demo.ports import reserve_any
 from p2pledger.hospital.service_checks import service_checks
@@ -106,3 +109,14 @@ async def test_a_frozen_bucket_is_a_finding(tmp_path, monkeypatch, mock_clock):
     finally:
         thawed.set()
     assert [one.reason for one in found.findings] == ["the check 'records' got no answer within 45 s"]
+
+
+async def test_a_scheduled_backup_is_missed_after_two_days(tmp_path):
+    home, now_ms, day_ms = home_with(tmp_path, f'backup.to = "{tmp_path}/backup"'), int(time.time() * 1000), 86_400_000
+
+    async def findings(*days):
+        return [len((await check_last_backup(home, None, now_ms + day * day_ms)).findings) for day in days]
+
+    assert await findings(1, 3) == [0, 1]
+    Backups(home.layout.vault_backups).make(own_store(home), tmp_path / "backup", now_ms + 3 * day_ms, set())
+    assert await findings(4, 6) == [0, 1]
