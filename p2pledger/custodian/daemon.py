@@ -33,7 +33,7 @@ from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.machines import require_same_records
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.people.naming import check_at_start
-from p2pledger.custodian.people.survey import SURVEY_EVERY_S, list_systems_once, survey
+from p2pledger.custodian.people.survey import SURVEY_EVERY_S, survey
 from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
 from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.custodian.service.access_scopes import AccessScopes
@@ -316,7 +316,7 @@ class VaultProcess:
         )
         service.readiness = partial(self._readiness, trio.current_time() + RECHECK_S_MAX)
         async with service.tasks() as nursery:
-            await nursery.start(check_at_start, self._prepare_tables)
+            await nursery.start(check_at_start, self._store_limits)
             try:
                 ports["vault"] = await nursery.start(port.serve, listen.host, listen.port)
             except OSError as error:
@@ -339,9 +339,8 @@ class VaultProcess:
             await service.until_stopped()
             log.info("vault_stopping", signal=service.runner.signal)
 
-    def _prepare_tables(self) -> None:
+    def _store_limits(self) -> None:
         store_role_limits(self._tables, RoleLimitTable.of_home(self.home.config))
-        list_systems_once(self._tables)
 
     def _readiness(self, ready_s: float) -> dict[str, bool]:
         """Return the checks for `/readyz`. The comparisons at the start delay readiness until `ready_s` at most."""

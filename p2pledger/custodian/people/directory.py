@@ -1,6 +1,6 @@
 """Find a patient by any of her numbers, or by name and date of birth, and say who she is.
 
-Consoles and commands find patients only here. It reads the rows by which admissions and gateways name them
+Consoles, commands and gateways look numbers up only here. It reads the rows by which enrolment names patients
 (`service/enrolment_rows.py`). It checks no consent and logs nothing; that is up to the caller.
 """
 
@@ -116,6 +116,17 @@ class PatientDirectory:
             wanted = (one for one in foreign.items() if not found or one[1][0] == self.preferred.removesuffix("/"))
             return [*found, *(Candidate(pid, name, is_ours=False) for pid, name in wanted)]
 
+    def all_identifiers(self, system: str, value: str) -> list[Identifier]:
+        """Answer a gateway's search by identifier, which is empty unless exactly one patient has it.
+
+        Without a system it tries all, apart from FHIR ids, which are not identifiers to a FHIR client.
+        """
+        found = self.find(TypedNumber(system, value)) or ([] if system else self.find(TypedNumber(None, value)))
+        with self._patients() as patients:
+            servers = frozenset() if system else Naming.load(patients.rows).server_systems
+            pids = [one.pid for one in found if one.number[0] not in servers]
+            return patients.index.identifiers(pids[0]) if len(pids) == 1 else []
+
     def find_by_name(self, text: str) -> tuple[list[bytes], bool]:
         """Return the patients with this family name, any further names and ISO date of birth, and whether that is all.
 
@@ -186,7 +197,7 @@ class PatientDirectory:
             return [self.preferred] if not used or preferred in used | in_vault else sorted(used)
 
     def note_typed(self, system: str) -> None:
-        """Note that a number was filed under a system by default, so that a wrong default shows as twins."""
+        """Note that the desk has filed a number under a system, so that a wrong system shows as twins."""
         with self.tables.transaction() as rows:
             Naming.load(rows).with_typed_system(system).store(rows)
 

@@ -7,6 +7,7 @@ an upgrade or beside this one. Every step can be repeated. The plain functions b
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice
+from threading import Lock
 
 import structlog
 import trio
@@ -25,6 +26,7 @@ _SYSTEMS_LISTED, _VAULT_READ = b"systems listed", b"vault read"
 _PAGE_ROWS = 250
 """Other writers wait while a page is being worked on."""
 _REPORT_EVERY_S = 10.0
+_listing = Lock()
 _log = structlog.get_logger()
 
 
@@ -38,7 +40,9 @@ def pages(tables: Tables, table: str) -> Iterator[list[bytes]]:
 def list_systems_once(tables: Tables) -> None:
     """Note the identifier systems and FHIR servers in use, unless that has been done. No lookup is right without."""
     if tables.get(SURVEY, _SYSTEMS_LISTED) is None and not tables.is_on_copy:
-        _list_systems(tables)
+        with _listing:
+            if tables.get(SURVEY, _SYSTEMS_LISTED) is None:
+                _list_systems(tables)
 
 
 def _list_systems(tables: Tables) -> None:

@@ -10,6 +10,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
+from p2pledger.custodian.people.directory import PatientDirectory
 from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_discovery import ChartDiscovery
@@ -186,6 +187,7 @@ class CustodianDispatcher:
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
         self._people, self._cards, self._reasons = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
+        self._directory = PatientDirectory(tables, custodian)
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         label_files = LabelFiles(labels, tables, tables.local)
@@ -281,7 +283,7 @@ class CustodianDispatcher:
             case ShowAccess():
                 return await self._readers.access(request)
             case ListIdentifiers():
-                named = await trio.to_thread.run_sync(self._people.all_identifiers, request.system, request.value)
+                named = await trio.to_thread.run_sync(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
             case TakeIn() | TakeFilePart():
                 return await (self._intake.take(request) if isinstance(request, TakeIn) else self._intake.part(request))

@@ -162,12 +162,12 @@ class DeskConsole:
 
     async def _new_identifier(self, number: str) -> Identifier:
         typed, directory = TypedNumber.parse(number), self.employer.directory
-        if typed.system is not None:
-            return typed.system, typed.value
-        system, *others = await trio.to_thread.run_sync(directory.systems_for_new)
-        if others:
+        usual = await trio.to_thread.run_sync(directory.systems_for_new)
+        if typed.system is None and len(usual) > 1:
             raise InvalidInput("say which kind of number this is, as SYSTEM|VALUE")
-        await trio.to_thread.run_sync(directory.note_typed, system)
+        system = usual[0] if typed.system is None else typed.system
+        if typed.system not in usual:
+            await trio.to_thread.run_sync(directory.note_typed, system)
         return system, typed.value
 
     async def _free_systems(self, typed: TypedNumber, found: Sequence[Candidate]) -> list[str]:

@@ -80,6 +80,7 @@ def test_desk_admission_and_gateway_meet_in_any_order(registry, order):
 def test_one_value_in_two_systems_is_two_patients_until_they_are_merged(registry):
     ben, ann = registry.admit("8", BEN, (NATIONAL, "7")), registry.admit("7")
     assert (registry.find("7"), registry.find(f"{NATIONAL}|7"), registry.bound_by(ann)) == ([ann, ben], [ben], [])
+    assert [registry.directory.all_identifiers("", one)[:1] for one in "78"] == [[], [(MRN, "8")]]
     with pytest.raises(SeveralPatients, match=NATIONAL):
         only_one(registry.directory.find(TypedNumber(None, "7")))
     registry.do(lambda patients: patients.decide(ann, ben, is_merged=True))
