@@ -10,10 +10,10 @@ from contextlib import suppress
 import trio
 from cachetools import TTLCache
 
+from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.label_findings import label_findings, unclassified_findings
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
-from p2pledger.gateway.folder import LABELS
 from p2pledger.gateway.hospital_rules import HOME_LABELS
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream
@@ -34,8 +34,8 @@ _NO_RECORDS = "the upstream server listed no records, so its codes and security 
 _TEST_PATIENT = "set overlay.test_patient to a patient with a long chart"
 
 
-async def code_report(setup: GatewaySetup) -> list[str]:
-    """Return the lines that report on the upstream server's codes, and list the unknown ones in a file."""
+async def code_report(setup: GatewaySetup, home: LabelFiles | None = None) -> list[str]:
+    """Return the lines that report on the upstream server's codes, and list the unknown ones, in `home` if given."""
     if setup.config.mode != "overlay" or setup.config.overlay is None:
         return []
     policy = setup.labelling_policy()
@@ -46,13 +46,13 @@ async def code_report(setup: GatewaySetup) -> list[str]:
         return [f"warning: {_NO_RECORDS}. To do: {_TEST_PATIENT}."]
     missing = [f"The sample lacks these types, which the server did not list: {', '.join(unread)}"] if unread else []
     try:
-        labels = setup.label_tables(setup.open_store()).labels
-        in_force = await trio.to_thread.run_sync(labels.unclassified) if setup.config.store.url else None
+        labels = home or setup.label_tables(setup.open_store()).labels
+        in_force = await trio.to_thread.run_sync(labels.unclassified) if home or setup.config.store.url else None
     except (StoreError, Unavailable) as error:  # Rows that are added to an outdated file would make it the newest.
         return [f"warning: the upstream server's unknown codes were NOT listed: {error}"]
     findings = unclassified_findings(policy, survey, HOME_LABELS)
     warnings = [f"warning: 'p2pledger doctor' will fail: {one.reason}. To do: {one.remedy}." for one in findings]
-    return [*survey.report(setup.folder / LABELS, in_force), *warnings, *missing]
+    return [*survey.report(labels.folder, in_force), *warnings, *missing]
 
 
 class LabelCheck:

@@ -21,6 +21,8 @@ _COMPANIONS = {"aws": {"credentials": "missing"}, "google": {"key": "missing"}}
 """Without a file, these libraries would look for credentials on the network."""
 _URLS = ("base", "url", "endpoint", "proxy", "portal", "gateway", "pages", "notices", "origins", "subscriptions")
 _TEXTS = {
+    **{name: f"other-{name}" for name in ("data", "archives", "gateway_folder", "portal_folder", "to", "keys")},
+    "staff": "./staff.csv",
     "host": "localhost",
     "subject_claim": "name",
     "charset": "8859/2",

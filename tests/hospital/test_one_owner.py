@@ -33,9 +33,13 @@ def test_the_home_owns_label_tables_role_limits_and_naming(tmp_path):
         assert done.status == 78 and "own.csv" in done.stderr
         copy.unlink()
 
+        city.store("1", [chart[-1] | {"id": "local", "code": {"coding": [{"system": "urn:local", "code": "x"}]}}])
+        city.attempt("gateway", "check", f"{city.home}-gateway")
+        assert "urn:local,x" in (city.home / "unclassified.csv").read_text()
+
         moved = city.upstream.replace("127.0.0.1", "localhost")
         city.configure({"gateway.overlay.upstream": moved})
         assert f'overlay.people = "{city.upstream}"' in city.attempt("member", "setup").stderr
         pid = city.pid("1")
         city.change({"gateway.overlay.people": city.upstream})
-        assert city.results("1") == [] and city.run("patient", "show", "p1")["pid"] == pid
+        assert city.results("1") == ["local"] and city.run("patient", "show", "p1")["pid"] == pid

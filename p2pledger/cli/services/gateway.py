@@ -135,8 +135,8 @@ def check(session: CommandContext, folder: Path | None, staff: Path | None, over
     It lists each value in the staff list, with the number of people who have it and what they may do. Exits with
     status 1 if something is wrong.
 
-    Codes and security labels of the upstream server that no table knows are added to FOLDER/unclassified.csv, for you
-    to classify.
+    Codes and security labels of the upstream server that no table knows are added to unclassified.csv, for you to
+    classify. That file is in the home if its config.toml describes this gateway, and otherwise in FOLDER.
 
     \b
     Examples:

@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,9 @@ from msgspec.structs import asdict
 
 from p2pledger.cli.common.output import CommandContext, say
 from p2pledger.cli.services.gateway_probe import probe_and_show
+from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.label_findings import damaged_tables
+from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.custodian.service.staff_file import StaffFiles
 from p2pledger.custodian.service.staff_report import report_on
 from p2pledger.custodian.service.staff_scim import SEVERAL_ROLES
@@ -20,6 +23,7 @@ from p2pledger.gateway.code_sample import code_report
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup
+from p2pledger.hospital.derived import own_gateway
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.store.checks import examine
@@ -47,7 +51,7 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
         )
     if setup is not None:
         probe_and_show(setup)
-        for line in trio.run(code_report, setup):
+        for line in trio.run(code_report, setup, _labels_in_home(session, setup)):
             say(line)
     return all(said == "ok" for said in results.values())
 
@@ -86,6 +90,16 @@ def _show_routes(setup: GatewaySetup) -> None:
 
 def _report_on_file(path: Path) -> StaffReport:
     return report_on(lambda: StaffFiles.read(path).examine(path), int(time.time() * 1000))
+
+
+def _labels_in_home(session: CommandContext, setup: GatewaySetup) -> LabelFiles | None:
+    """Return the home's label files, if this is the gateway that its config.toml describes."""
+    with suppress(ConfigError):
+        home = session.load_home()
+        if (own := own_gateway(home)) is not None and own.samefile(setup.folder):
+            tables = open_tables(home, custodian_of(home))
+            return LabelFiles(home.layout.labels, tables, tables.local)
+    return None
 
 
 def _list_in_home(session: CommandContext, setup: GatewaySetup) -> Path | None:
