@@ -71,14 +71,16 @@ class OrderedMap(Generic[V]):
         """Return the contents as a new dict, in insertion order."""
         return dict(self.values)
 
-    def range(self, prefix: bytes, start: bytes = b"") -> list[tuple[bytes, V]]:
-        """List the entries whose keys begin with `prefix`, from `prefix + start` on, in ascending order."""
+    def range(self, prefix: bytes, start: bytes = b"", most: int | None = None) -> list[tuple[bytes, V]]:
+        """List up to `most` entries whose keys begin with `prefix`, from `prefix + start` on, in ascending order."""
         keys = self._ordered(prefix)
         first = bisect_left(keys, prefix + start)
         if first == len(keys) or not keys[first].startswith(prefix):
             return []
         end = prefix_end(prefix)
-        last = len(keys) if end is None else bisect_left(keys, end)
+        last = len(keys) if end is None else bisect_left(keys, end, first)
+        if most is not None:
+            last = min(last, first + most)
         return [(key, self.values[key]) for key in keys[first:last]]
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, V]]:

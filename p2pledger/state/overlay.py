@@ -36,6 +36,11 @@ class Overlay(CachingView):
         """Whether a frozen layer of changes is being written to disk, and has not been released by `thaw` yet."""
         return self._frozen is not None
 
+    @property
+    def layers(self) -> list[OrderedMap[bytes | None]]:
+        """The layers that have changes, the newest first. They are valid until the overlay changes."""
+        return [layer for layer in (self._active, self._frozen) if layer]
+
     def apply(self, writes: Writes, memory: StateCache | None = None) -> None:
         """Add writes to the active layer.
 
@@ -100,30 +105,33 @@ class BlockDraft(CachingView):
     The draft borrows an overlay's read cache, which returns to the overlay with the writes (`Overlay.apply`).
     """
 
-    __slots__ = ("_base", "_below", "_undo", "_written")
+    __slots__ = ("_base", "_layers", "_undo", "_written")
 
     def __init__(self, base: StateView) -> None:
         self._written: OrderedMap[bytes | None] = OrderedMap()
         self._base = base
         self._undo: list[tuple[bytes, bytes | None]] | None = None
         """The undo log of the current attempt: each changed key with the draft's previous entry for it."""
-        self._below: Get = base.get
+        self._layers = [self._written]
+        """The changes above `_base`, the newest first. Among many patients most reads miss the cache, so a draft reads
+        an overlay's layers itself, in one function.
+        """
         if isinstance(base, Overlay):
-            memory, self._below = base.lend(), base.read
-            memory.read_by(self._read)
-        else:
-            memory = StateCache(self._read)
+            self._base = base.base
+            self._layers += base.layers
+        layers = [layer.values for layer in self._layers]
+        read = self._base.reader(layers) if hasattr(self._base, "reader") else layered(self._base.get, layers)
+        memory = base.lend() if isinstance(base, Overlay) else StateCache(read)
+        memory.read_by(read)
         super().__init__(memory)
-
-    def _read(self, key: bytes) -> bytes | None:
-        value: bytes | None = self._written.values.get(key, _ABSENT)
-        return self._below(key) if value is _ABSENT else value
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Scan a prefix, like `Overlay.scan`."""
-        changes = self._written.range(prefix, start)
-        below = self._base.scan(prefix, start)
-        return merged(changes, below) if changes else below
+        rows = self._base.scan(prefix, start)
+        for layer in reversed(self._layers):
+            if changes := layer.range(prefix, start):
+                rows = merged(changes, rows)
+        return rows
 
     def apply(self, writes: Writes) -> None:
         """Add writes to the draft."""
@@ -167,6 +175,18 @@ class BlockDraft(CachingView):
     def writes(self) -> dict[bytes, bytes | None]:
         """Return a copy of the draft's changes."""
         return self._written.as_dict()
+
+
+def layered(below: Get, layers: Sequence[dict[bytes, bytes | None]]) -> Get:
+    """Return a function that looks a key up in each layer in turn, and then with `below`."""
+
+    def read(key: bytes) -> bytes | None:
+        for layer in layers:
+            if key in layer:
+                return layer[key]
+        return below(key)
+
+    return read
 
 
 def merged(

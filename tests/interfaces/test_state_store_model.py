@@ -17,6 +17,7 @@ from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.storage.write_buffer import ROW_BYTES
 from tests.interfaces.chains import CHAIN, outcome
+from tests.unit.storage.both_buffers import BUFFERS, use_buffer
 
 KEYS = st.binary(min_size=1, max_size=3)
 ROOM = 10 * ROW_BYTES
@@ -110,9 +111,11 @@ class StateStores(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-def test_stores_and_model_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("buffer", BUFFERS)
+def test_stores_and_model_agree(buffer: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is flushed, both stores show exactly that, and old snapshots do not move."""
     monkeypatch.setattr(write_buffer, "LEAVING_MAX", 3)  # so that flushes have parts
+    use_buffer(buffer, monkeypatch)
     run_state_machine_as_test(
         StateStores,
         settings=settings(

@@ -53,6 +53,7 @@ def test_other_rows_have_no_patch(row):
     assert patch_between(bytes(CELL), row) is None
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_the_log_has_a_new_pair_and_not_its_bucket(tmp_path: Path):
     old = random.Random(1).randbytes(30 * CELL)
     store = LmdbStateStore(tmp_path, CHAIN)
@@ -64,24 +65,26 @@ def test_the_log_has_a_new_pair_and_not_its_bucket(tmp_path: Path):
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.usefixtures("each_buffer")
 def test_every_snapshot_has_the_records_of_its_height(tmp_path: Path, monkeypatch, seed):
     """Also those taken between the parts of a flush, and after crashes at any place of a turn."""
     monkeypatch.setattr(write_buffer, "LEAVING_MAX", 1)
     monkeypatch.setattr(write_buffer, "TURN", 4)
     chance, records, looks = random.Random(seed), dict.fromkeys(KEYS), []
     store = LmdbStateStore(tmp_path, CHAIN)
-    is_due = write_buffer.WriteBuffer.is_due
+    write = LmdbStateStore._log_and_buffer
 
-    def look_and_ask(rows, room):
-        if not rows.lock.locked():
+    def look_and_write(store, txn, changes, room):
+        if not any(changes):
             looks.append((store.snapshot(), dict(records)))
-        return is_due(rows, room)
+        return write(store, txn, changes, room)
 
-    monkeypatch.setattr(write_buffer.WriteBuffer, "is_due", look_and_ask)
+    monkeypatch.setattr(LmdbStateStore, "_log_and_buffer", look_and_write)
     for height in range(60):
         changes = {key: changed(chance, records[key]) for key in chance.sample(KEYS, 10)}
         records |= changes
         flush(store, height, changes)
+        looks.append((store.snapshot(), dict(records)))
         for snapshot, wanted in looks:
             assert {key: snapshot.tree(key) for key in KEYS} == wanted
         if chance.random() < 0.15:

@@ -79,6 +79,7 @@ def test_many_leave_a_part_at_a_time() -> None:
     assert waiting.newest.range(b"", b"") == []
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first part makes the flush durable, and a snapshot of before shows none of it."""
     old, new = ({number.to_bytes(2, "little"): value for number in range(3 * LEAVING_MAX)} for value in (b"o", b"n"))
@@ -99,14 +100,17 @@ def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monk
     assert table(tmp_path, STATE) == new
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_a_closed_snapshot_answers_nothing_and_keeps_no_version_alive(tmp_path: Path) -> None:
     store = LmdbStateStore(tmp_path, CHAIN)
     flush(store, 0, {b"key": b"old"})
     flush(store, 1, {number.to_bytes(2, "big"): b"" for number in range(2 * TURN)} | {b"zzz": b"buffered"})
     with store.snapshot() as old:
-        assert old.waiting.get(b"s:zzz") == b"buffered"
+        assert old.get(b"zzz") == b"buffered" and b"s:zzz" in store._waiting
     flush(store, 2, {b"key": b"new"})
-    assert old.waiting.next is None
+    for height in (3, 4):
+        flush(store, height, {b"key": b"newer"})
+    assert store._waiting.open(old.log_number) is None
     for read in (lambda: old.get(b"zzz"), lambda: [*old.scan(b"z")], lambda: old.tree(b"z"), old.buffered_lines):
         with pytest.raises(StoreError):
             read()
@@ -164,6 +168,7 @@ def test_the_first_rows_of_a_scan_cost_the_same_however_many_follow() -> None:
     assert shard.values.reads == SLICE
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_the_log_stays_short_on_a_chain_that_writes_the_same_key_again_and_again(tmp_path: Path) -> None:
     """There is always room for one row, so only turns end its stay."""
     store = LmdbStateStore(tmp_path, CHAIN)
@@ -191,6 +196,7 @@ def test_small_flushes_hardly_shrink_the_buffer_under_load_but_empty_it_afterwar
     assert bursty.size <= ROW_BYTES + len(b"root")
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_a_quiet_node_that_restarts_without_settling_still_shortens_its_log(tmp_path: Path) -> None:
     """A restart begins the pass again, so a pass at the pace of small flushes might never end."""
     rows = {number.to_bytes(2, "little"): bytes(1_000) for number in range(2 * TURN)}
@@ -205,6 +211,7 @@ def test_a_quiet_node_that_restarts_without_settling_still_shortens_its_log(tmp_
     assert (1).to_bytes(8) not in {key[:8] for key in table(tmp_path, LOG)}
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
     """All rows are in their tables then, and the format says so; after a crash it says that some are not."""
     store = LmdbStateStore(tmp_path, CHAIN)
@@ -223,6 +230,7 @@ def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("recorded", ["state-5.xz", "state-6.xz", "state-7.xz"])
+@pytest.mark.usefixtures("each_buffer")
 def test_stores_written_before_open_whole(tmp_path: Path, recorded: str) -> None:
     """By 0.1.0, and by later programs that were killed: every value is under the root that all had."""
     (tmp_path / "data.mdb").write_bytes(lzma.decompress(Path(__file__).with_name(recorded).read_bytes()))
@@ -237,6 +245,7 @@ def test_stores_written_before_open_whole(tmp_path: Path, recorded: str) -> None
     assert table(tmp_path, STATE) == before | {b"\xf0new": b"row"}
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_another_process_reads_what_waits(tmp_path: Path) -> None:
     """Each snapshot shows one height whole, though the writer's rows are in its log only."""
     store = LmdbStateStore(tmp_path, CHAIN)
@@ -253,6 +262,7 @@ def test_another_process_reads_what_waits(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("each_buffer")
 def test_a_damaged_log_is_noticed(tmp_path: Path) -> None:
     """Its rows are nowhere else."""
     store = LmdbStateStore(tmp_path, CHAIN)
