@@ -26,8 +26,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from p2pledger.execution.windows import EMPTY, UsedNumbers
-from p2pledger.primitives.codec import Shape, decode_cached, encode
+from p2pledger.execution.windows import EMPTY, UsedNumbers, stored_window
+from p2pledger.primitives.codec import Shape, encode, state_decoder
 from p2pledger.primitives.ids import AccountKey, NodeId, ValidatorId
 from p2pledger.state.view import StateView, Values
 
@@ -119,7 +119,7 @@ def account_number(key: AccountKey, state: Values) -> int | None:
 def window_at(key: bytes, state: StateView) -> UsedNumbers:
     """Read the sliding window of used nonces or sequence numbers at `key`. It is empty if none has been used yet."""
     data = state.get(key)
-    return EMPTY if data is None else UsedNumbers.decode(data)
+    return EMPTY if data is None else stored_window(data)
 
 
 def open_account(key: AccountKey, state: StateView) -> dict[bytes, bytes | None]:
@@ -130,6 +130,4 @@ def open_account(key: AccountKey, state: StateView) -> dict[bytes, bytes | None]
     return {account(key): encode(number), NEXT_ACCOUNT: encode(number + 1)}
 
 
-def _number(data: bytes) -> int:
-    number: int = decode_cached(_ACCOUNT_NUMBER, data, 5)
-    return number
+_number = state_decoder(_ACCOUNT_NUMBER)

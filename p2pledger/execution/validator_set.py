@@ -15,7 +15,7 @@ from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode, encode
 from p2pledger.primitives.ids import AccountKey, Epoch, NodeId, ValidatorId
-from p2pledger.state.memory import remembered
+from p2pledger.state.memory import remembered, remembered_if_frequent
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING, StateView, Writes
 
@@ -75,7 +75,7 @@ class Sender(Value, frozen=True):
     """Whether the sender's key is the node key of a validator."""
 
 
-@remembered
+@remembered_if_frequent
 def sender_of(account: AccountKey, state: StateView) -> Sender | None:
     """Look up a key's account, or return None if it has none."""
     number = keys.account_number(account, state)

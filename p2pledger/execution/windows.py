@@ -11,7 +11,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, Value, decode, encode
+from p2pledger.primitives.codec import Record, Value, decode, encode, state_decoder
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64
 
@@ -76,3 +76,10 @@ class UsedNumbers(Value, frozen=True):
 
 
 EMPTY = UsedNumbers()
+_decode_stored = state_decoder(_Stored)
+
+
+def stored_window(data: bytes) -> UsedNumbers:
+    """Decode a window that execution has written to the state."""
+    stored = _decode_stored(data)
+    return UsedNumbers(stored.highest, int.from_bytes(stored.unused, "big"))

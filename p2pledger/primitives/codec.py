@@ -129,6 +129,29 @@ def decode_cached(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
     return decode(kind, data, bytes_max)
 
 
+def state_decoder(kind: type[T] | Shape[T]) -> Callable[[bytes], T]:
+    """Return a decoder for values that contracts have written to the state. It raises InvalidInput for a damaged one.
+
+    It checks types and limits, but does not encode the value again to see that the bytes are canonical. Never use it
+    where a hash or signature over the bytes must stand for the value.
+    """
+    decode_value = _decoder(kind).decode
+
+    def decode_stored(data: bytes) -> T:
+        try:
+            value: T = decode_value(data)
+        except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+            raise InvalidInput(f"not a {_name(kind)}: {error}") from error
+        return value
+
+    return decode_stored
+
+
+def cached_state_decoder(kind: type[T] | Shape[T]) -> Callable[[bytes], T]:
+    """Return `state_decoder` with a cache, for values that are read several times."""
+    return lru_cache(REMEMBERED // 4)(state_decoder(kind))
+
+
 def _name(kind: Any) -> str:
     return getattr(kind, "__name__", str(kind))
 

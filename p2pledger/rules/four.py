@@ -59,7 +59,7 @@ class FourthApplication(three.ThirdApplication):
     def execute(self, operation: Operation, call: Call, state: StateView) -> Outcome:
         """Execute one operation with its contract, unless its sender is suspended or replaced. Raises Refused."""
         standing.require_standing(operation, call.author, state)
-        return super().execute(operation, call, state)
+        return self._contracts[type(operation)](operation, call, state)
 
     def steps_by_state(self, transactions: Iterable[Transaction], state: StateView) -> int:
         """Return the most steps of the policies and conditions that judge the access requests among these."""

@@ -36,6 +36,8 @@ LARGE_BYTES, LARGE_BYTES_MAX = 1_024, 8 * 1024**2
 """A derived value is large if it was made from more bytes than the first number. The cache is cleared when the large
 ones exceed the second number.
 """
+FREQUENT_USES, COUNTED_MAX = 4, 4_096
+"""An argument of `remembered_if_frequent` is frequent at this many uses. Counting restarts at that many arguments."""
 
 
 class Get(Protocol):
@@ -76,6 +78,7 @@ class StateCache:
         "_watched",
         "derived",
         "get",
+        "uses",
         "values",
     )
 
@@ -84,6 +87,8 @@ class StateCache:
         self.get = cast(Get, self.values.__getitem__)
         """Looks up a key. For a cached key, no Python function is called."""
         self.derived: dict[Place, Any] = {}
+        self.uses: dict[Place, int] = {}
+        """How often each value was recently computed without being cached."""
         self._derivations = self._dependencies = 0
         self._depending: dict[bytes, list[Place]] = {}
         """The derived values that depend on each key or prefix."""
@@ -246,6 +251,30 @@ def remembered(function: Callable[[A, StateView], R]) -> Callable[[A, StateView]
         place = (function, argument)
         value: R = state.derived.get(place, _UNKNOWN)
         return state.memory.derive(place, state) if value is _UNKNOWN else value
+
+    return recalled
+
+
+def remembered_if_frequent(function: Callable[[A, StateView], R]) -> Callable[[A, StateView], R]:
+    """Decorate like `remembered` a function that is mostly asked about patients, few of whom come again soon.
+
+    Recording what a function reads costs more than running it, so that is done only for frequent arguments. It is the
+    same function either way, so the result never depends on the cache.
+    """
+
+    @wraps(function)
+    def recalled(argument: A, state: StateView) -> R:
+        if not isinstance(state, CachingView):
+            return function(argument, state)
+        place = (function, argument)
+        value: R = state.derived.get(place, _UNKNOWN)
+        if value is not _UNKNOWN:
+            return value
+        uses = state.memory.uses
+        if len(uses) >= COUNTED_MAX:
+            uses.clear()
+        count = uses[place] = uses.get(place, 0) + 1
+        return function(argument, state) if count < FREQUENT_USES else state.memory.derive(place, state)
 
     return recalled
 

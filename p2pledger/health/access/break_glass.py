@@ -15,7 +15,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity import credentials, directory, successors
 from p2pledger.health.vocabulary import Verdict
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, Value, decode, encode
+from p2pledger.primitives.codec import Record, Value, decode, encode, state_decoder
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
@@ -111,6 +111,9 @@ class AccessCounts(Record, frozen=True):
     """Whether `BreakGlassRateExceeded` has already been emitted for this counting window."""
 
 
+_stored_counts = state_decoder(AccessCounts)
+
+
 class AllowedAccess(Value, frozen=True):
     """An allowed access, with the did of its reader."""
 
@@ -164,7 +167,7 @@ def rate_of(key: bytes, time_ms: int, state: StateView) -> AccessCounts:
 
 def counts_in(window: int, data: bytes | None) -> AccessCounts:
     """Decode stored counts, or start anew if they belong to another window."""
-    stored = None if data is None else decode(AccessCounts, data, 64)
+    stored = None if data is None else _stored_counts(data)
     return stored if stored is not None and stored.window == window else AccessCounts(window)
 
 

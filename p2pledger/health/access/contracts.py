@@ -22,7 +22,7 @@ from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.identity.directory import Identity, Organisation
 from p2pledger.health.vocabulary import BasisKind
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, Value, decode, encode
+from p2pledger.primitives.codec import Record, Value, decode, encode, state_decoder
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Height
 from p2pledger.primitives.signatures import Check
@@ -63,6 +63,9 @@ class Access(Record, frozen=True):
     """The cosigners of the request. For an emergency access they are checked again before each key release."""
 
 
+stored_access = state_decoder(Access)
+
+
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
     """Execute `AccessRequest`: decide the request and log the decision. Refuses like `require_decidable`."""
     require_decidable(operation, call, state)
@@ -70,8 +73,8 @@ def request_access(operation: AccessRequest, call: Call, state: StateView) -> Ou
     return decision_outcome(operation, decision, call, state)
 
 
-def require_decidable(operation: AccessRequest, call: Call, state: StateView) -> None:
-    """Check that the request can be decided.
+def require_decidable(operation: AccessRequest, call: Call, state: StateView) -> Identity:
+    """Check that the request can be decided, and return its patient.
 
     Raises Refused with E_QUOTA (too many recent refusals), E_NOT_FOUND (unknown patient), E_DUP (the access id has been
     used), E_FORMAT (the months are in the wrong order) or E_POP (invalid proof of possession).
@@ -88,6 +91,7 @@ def require_decidable(operation: AccessRequest, call: Call, state: StateView) ->
         raise Refused(Code.E_FORMAT)
     if not call.is_proven(*proof_in(operation, call.chain, call.author)):
         raise Refused(Code.E_POP)
+    return patient
 
 
 def is_id_taken(access_id: bytes, state: StateView) -> bool:
@@ -120,9 +124,11 @@ def evaluate(
     return evaluator.decide(request, reader, consents_for(request, state), setting)
 
 
-def for_patient_or_proxy(request: AccessRequest, author: AccountKey, time_ms: int, state: StateView) -> Decision | None:
+def for_patient_or_proxy(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, patient: Identity | None = None
+) -> Decision | None:
     """Decide a request that needs no consent, because the patient or her proxy makes it. Return None for any other."""
-    patient = directory.identity_of(request.pid, state)
+    patient = patient or directory.identity_of(request.pid, state)
     if patient is not None and patient.key == author:
         return _decide_for_patient(request, time_ms, state)
     if request.purpose in proxies.READING and _is_proxy(request, author, time_ms, state):
@@ -312,7 +318,7 @@ def _consent_use_writes(request: AccessRequest, decision: Decision, state: State
 def access_of(access_id: bytes, state: StateView) -> Access | None:
     """Return the decided access with this id, or None."""
     data = state.get(state_keys.access(access_id))
-    return None if data is None else decode_access(data)
+    return None if data is None else stored_access(data)
 
 
 def decode_access(data: bytes) -> Access:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from p2pledger.chain.block import Header
 from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import emergency_access_of
-from p2pledger.health.access.contracts import Access, decode_access
+from p2pledger.health.access.contracts import Access, stored_access
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis
@@ -32,7 +32,7 @@ _HOUR_MS = 3_600_000
 
 def closing_writes(header: Header, written: Writes, state: StateView) -> Writes:
     """Return the writes that queue a block's new accesses, and delete old ones that are due."""
-    rows = (decode_access(data) for key, data in written.items() if key[:1] == state_keys.ACCESS and data is not None)
+    rows = (stored_access(data) for key, data in written.items() if key[:1] == state_keys.ACCESS and data is not None)
     decided = [access for access in rows if access.height == header.height]
     writes, due = _limited(decided, header.time_ms)
     earliest = state.get(state_keys.NEXT_EXPIRY)

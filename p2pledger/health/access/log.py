@@ -15,7 +15,7 @@ from p2pledger.health.access.policy_notes import PolicyVerdict, split_note
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import BasisKind, Compartments, Labels
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import Record, decode, encode, state_decoder
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height, Millis, TransactionId
@@ -81,6 +81,7 @@ class LogHead(Record, frozen=True):
 
 
 EMPTY = LogHead(0, bytes(32))
+_stored_head = state_decoder(LogHead)
 
 
 def line_hash(line: LogLine) -> Bytes32:
@@ -91,7 +92,7 @@ def line_hash(line: LogLine) -> Bytes32:
 def head(pid: bytes, state: StateView) -> LogHead:
     """Return the current head of a patient's access log: its length and last hash."""
     data = state.get(state_keys.log_head(pid))
-    return EMPTY if data is None else decode_head(data)
+    return EMPTY if data is None else _stored_head(data)
 
 
 def append(line: LogLine, before: LogHead) -> tuple[dict[bytes, bytes | None], Bytes32]:

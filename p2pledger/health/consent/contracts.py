@@ -3,7 +3,6 @@
 `evaluator` decides access requests against the consents.
 """
 
-from functools import lru_cache
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -31,7 +30,13 @@ from p2pledger.health.vocabulary import (
     Role,
 )
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import REMEMBERED, Record, decode, decode_cached, encode
+from p2pledger.primitives.codec import (
+    Record,
+    cached_state_decoder,
+    decode_cached,
+    encode,
+    state_decoder,
+)
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Bytes64, ChainId, Height, Millis, Signature
@@ -210,13 +215,7 @@ def role_handle(role: Role) -> Handle:
 
 def actor_commit(opening: ActorOpening) -> Bytes32:
     """Return the commitment by which a consent names an actor."""
-    return _committed(opening)
-
-
-@lru_cache(REMEMBERED)
-def _committed(opening: ActorOpening) -> Bytes32:
-    """Compute an actor commitment. Cached, because the same few readers ask repeatedly."""
-    return Bytes32(tagged_hash(Domain.ACTOR, encode(opening)))
+    return tagged_hash(Domain.ACTOR, encode(opening))
 
 
 def pop_bytes(chain: ChainId, ephemeral: bytes, access_id: bytes, scope_commit: bytes) -> bytes:
@@ -260,6 +259,9 @@ class Consent(Record, frozen=True):
     def is_in_force(self, time_ms: int) -> bool:
         """Return whether the consent is unrevoked and this block time is in its period (end exclusive)."""
         return self.revoked is None and self.terms.valid_from_ms <= time_ms < self.terms.valid_to_ms
+
+
+stored_consent = cached_state_decoder(Consent)
 
 
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
@@ -348,12 +350,12 @@ def used(consent: Consent) -> Consent:
 def load(pid: bytes, consent_id: bytes, state: StateView) -> Consent | None:
     """Return the patient's consent with this id, or None."""
     data = state.get(state_keys.consent(pid, consent_id))
-    return None if data is None else decode_cached(Consent, data, limits.STATE_VALUE_BYTES_MAX)
+    return None if data is None else stored_consent(data)
 
 
 def load_all(pid: bytes, state: StateView) -> list[Consent]:
     """Return all of a patient's consents, including ended ones, sorted by id."""
-    return [decode_consent(data) for _, data in state.scan(state_keys.consents(pid))]
+    return [stored_consent(data) for _, data in state.scan(state_keys.consents(pid))]
 
 
 def decode_consent(data: bytes) -> Consent:
@@ -372,10 +374,13 @@ class ConsentTotals(Record, frozen=True):
     size: U64
 
 
+_stored_totals = state_decoder(ConsentTotals)
+
+
 def consent_totals_of(pid: bytes, state: StateView) -> ConsentTotals:
     """Return the number of a patient's consents, and their total size when they were granted."""
     data = state.get(state_keys.consent_count(pid))
-    return ConsentTotals(0, 0) if data is None else decode(ConsentTotals, data, 32)
+    return ConsentTotals(0, 0) if data is None else _stored_totals(data)
 
 
 CONTRACTS: Contracts = {

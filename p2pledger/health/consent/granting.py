@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
-from p2pledger.health.consent import blocks, proxies
+from p2pledger.health.consent import blocks, proxies, record_versions
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import ConsentGrant, ConsentTotals, role_handle
 from p2pledger.health.consent.denials import replaces_default_for_good
@@ -108,9 +108,13 @@ def permit(operation: PermissionGrant, call: Call, state: StateView) -> Outcome:
 
 
 def _store(terms: ConsentGrant, condition: Condition | None, call: Call, state: StateView) -> Outcome:
-    if condition is None:
-        return claims.grant(terms, call, state)
-    return policy_contracts.grant_if(ConsentGrantIf(terms, condition), call, state)
+    """Check that the sender may consent for the patient, and store the terms."""
+    if claims.is_frozen_owner(terms.pid, call.author, call.time_ms, state):
+        raise Refused(Code.E_FROZEN)
+    until_ms = proxies.require_capacity(terms.pid, terms.capacity, call, state)
+    guardian_state.require_not_frozen(terms.pid, call.time_ms, state)
+    stored = consent_contracts.store(record_versions.by_first(terms, state), call, state, until_ms)
+    return stored if condition is None else policy_contracts.with_condition(stored, terms, condition, state)
 
 
 def _with_detail(stored: Outcome, terms: ConsentGrant, detail: ConsentDetail) -> Outcome:
@@ -145,12 +149,12 @@ def restore_default(operation: DefaultRestore, call: Call, state: StateView) -> 
 
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
     """Execute `ConsentGrant`. One that denies something to readers with salted names is refused (E_UNENFORCEABLE)."""
-    return _checked(claims.grant(operation, call, state), operation)
+    return _checked(_store(operation, None, call, state), operation)
 
 
 def grant_if(operation: ConsentGrantIf, call: Call, state: StateView) -> Outcome:
     """Execute `ConsentGrantIf`, and refuse like `grant`."""
-    return _checked(policy_contracts.grant_if(operation, call, state), operation.terms)
+    return _checked(_store(operation.terms, operation.condition, call, state), operation.terms)
 
 
 def record_form(operation: PaperConsent, call: Call, state: StateView) -> Outcome:

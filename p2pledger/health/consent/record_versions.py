@@ -47,6 +47,8 @@ def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
 
 def by_first(terms: ConsentGrant, state: StateView) -> ConsentGrant:
     """Return the consent with each record handle replaced by the handle of the record's first version."""
+    if not (terms.records or terms.exceptions):
+        return terms
     exceptions = tuple(replace(one, records=versions.by_first(one.records, state)) for one in terms.exceptions)
     return replace(terms, records=versions.by_first(terms.records, state), exceptions=exceptions)
 

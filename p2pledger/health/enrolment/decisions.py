@@ -32,15 +32,19 @@ from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.patient_consents import PatientConsents
-from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.health.consent.rule import ConsentRule, decide_unrestricted
 from p2pledger.health.enrolment import claims
 from p2pledger.health.enrolment.policy import policy_of
 from p2pledger.health.enrolment.status import PatientStatus, require_patient, status_of
+from p2pledger.health.identity.directory import Identity
 from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state.memory import remembered, scan_matching
 from p2pledger.state.view import StateView
+
+FEW_CONSENTS = 4
+"""Reading this many consents again is cheaper than remembering a patient's rule, with all that it depends on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,11 +198,27 @@ def _denying_consents_and(ids: Iterable[bytes], pid: bytes, state: StateView) ->
     """Return a patient's consents that are not simple or have one of these ids, sorted by id."""
     rows = dict(scan_matching(state_keys.consents(pid), _can_deny, state))
     rows |= {key: data for one in ids if (data := state.get(key := state_keys.consent(pid, one))) is not None}
-    return [consent_contracts.decode_consent(rows[key]) for key in sorted(rows)]
+    return [consent_contracts.stored_consent(rows[key]) for key in sorted(rows)]
 
 
 def _can_deny(data: bytes) -> bool:
-    return not denials.is_simple(consent_contracts.decode_consent(data).terms)
+    return not denials.is_simple(consent_contracts.stored_consent(data).terms)
+
+
+def _unrestricted_consents(pid: bytes, basis: bytes | None, state: StateView) -> list[Consent] | None:
+    """Return all consents of a patient who has only a few simple ones that she or a proxy signed, or else None."""
+    count = consent_contracts.consent_totals_of(pid, state).count
+    if count > FEW_CONSENTS:
+        return None
+    status = status_of(pid, state)
+    if status.paper or status.merged or conditions_of(pid, state):
+        return None
+    only = consent_contracts.load(pid, basis, state) if basis is not None and count == 1 else None
+    consents = consent_contracts.load_all(pid, state) if only is None else [only]  # A scan costs several reads.
+    for consent in consents:
+        if not denials.is_simple(consent.terms):
+            return None
+    return consents
 
 
 @remembered
@@ -209,14 +229,22 @@ def _rule_for(wanted: tuple[bytes, bytes | None], state: StateView) -> ConsentRu
 
 
 def evaluate(
-    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
+    request: AccessRequest,
+    author: AccountKey,
+    time_ms: int,
+    state: StateView,
+    cosigners: Sequence[AccountKey] = (),
+    patient: Identity | None = None,
 ) -> Decision:
-    """Decide any access request against this state at this block time.
+    """Decide any access request against this state at this block time. Pass the `patient` if she is loaded already.
 
     The result is right for every protocol version, because no patient has a status before version 3.
     """
     if restrictions.is_in_effect(state):
-        return _evaluate_with_restrictions(request, author, time_ms, state, cosigners)
+        personal = access_contracts.for_patient_or_proxy(request, author, time_ms, state, patient)
+        if personal is None:
+            return _by_consents(request, author, time_ms, state, cosigners)
+        return _within_limits(request, author, time_ms, state, cosigners) if personal.basis == "proxy" else personal
     status = status_of(request.pid, state)
     plain = record_versions.evaluate(request, author, time_ms, state, cosigners)
     if plain.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state):
@@ -230,21 +258,17 @@ def evaluate(
     return _for_staff(request, reader, time_ms, state)
 
 
-def _evaluate_with_restrictions(
+def _within_limits(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey]
 ) -> Decision:
-    personal = access_contracts.for_patient_or_proxy(request, author, time_ms, state)
-    if personal is None:
-        return _by_consents(request, author, time_ms, state, cosigners)
-    if personal.basis != "proxy":
-        return personal
+    """Decide a proxy's request in protocol version 4, where a proxy can be frozen or limited."""
     if proxies.is_frozen_key(author, time_ms, state):
         return Decision(Code.E_FROZEN, "none")
     if request.labels and proxy_limits.is_limited_key(request.pid, author, time_ms, state):
         # A proxy who is also a staff member keeps what the patient's own permissions allow them.
         as_staff = _by_consents(request, author, time_ms, state, cosigners)
         return Decision(Code.E_LABEL, "proxy") if as_staff.code else as_staff
-    return personal
+    return Decision(Code.OK, "proxy")
 
 
 def _by_consents(
@@ -262,5 +286,7 @@ def _by_consents(
 def _for_staff(request: AccessRequest, reader: Reader, time_ms: int, state: StateView) -> Decision:
     setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
     if request.purpose != "BTG" and restrictions.is_in_effect(state):
+        if (permissions := _unrestricted_consents(request.pid, request.basis, state)) is not None:
+            return decide_unrestricted(permissions, request, reader, setting)
         return _rule_for((request.pid, request.basis), state).decide(request, reader, setting)
     return decide(request, reader, consents_of(request.pid, state), setting)

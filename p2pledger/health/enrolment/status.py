@@ -13,7 +13,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import Record, cached_state_decoder, decode, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
@@ -90,9 +90,13 @@ class HistoryEntry(Record, frozen=True):
 NO_STATUS = PatientStatus()
 
 
+_stored_status = cached_state_decoder(PatientStatus)
+
+
 def status_of(pid: bytes, state: StateView) -> PatientStatus:
     """Return a patient's status, which is `NO_STATUS` if they have their own key and were never merged."""
-    return decode_status(state.get(state_keys.patient_status(pid)))
+    data = state.get(state_keys.patient_status(pid))
+    return NO_STATUS if data is None else _stored_status(data)
 
 
 def decode_status(data: bytes | None) -> PatientStatus:

@@ -12,10 +12,10 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity import guardian_state
 from p2pledger.health.vocabulary import Count, IdentityKind
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import Record, cached_state_decoder, decode, encode, state_decoder
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Height
-from p2pledger.state.memory import remembered
+from p2pledger.state.memory import remembered, remembered_if_frequent
 from p2pledger.state.view import StateView
 
 
@@ -213,18 +213,19 @@ def organisations(state: StateView) -> Iterator[Organisation]:
         yield decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX)
 
 
-@remembered
+_stored_owner, _stored_identity = state_decoder(KeyOwner), cached_state_decoder(Identity)
+
+
 def key_owner(account: AccountKey, state: StateView) -> KeyOwner | None:
     """Return the current or former owner of a key, or None."""
     data = state.get(state_keys.key_owner(account))
-    return None if data is None else decode(KeyOwner, data, limits.STATE_VALUE_BYTES_MAX)
+    return None if data is None else _stored_owner(data)
 
 
-@remembered
 def identity_of(did: bytes, state: StateView) -> Identity | None:
     """Return the identity with this did, or None."""
     data = state.get(state_keys.identity(did))
-    return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+    return None if data is None else _stored_identity(data)
 
 
 def key_period(identifier: bytes, number: int, state: StateView) -> KeyPeriod | None:
@@ -233,7 +234,7 @@ def key_period(identifier: bytes, number: int, state: StateView) -> KeyPeriod | 
     return None if data is None else decode(KeyPeriod, data, limits.STATE_VALUE_BYTES_MAX)
 
 
-@remembered
+@remembered_if_frequent
 def identity_by_key(account: AccountKey, state: StateView) -> Identity | None:
     """Return the identity whose current key this is, or None."""
     owner = key_owner(account, state)
@@ -242,7 +243,7 @@ def identity_by_key(account: AccountKey, state: StateView) -> Identity | None:
     return identity_of(owner.id, state)
 
 
-@remembered
+@remembered_if_frequent
 def organisation_by_key(account: AccountKey, state: StateView) -> Organisation | None:
     """Return the organisation whose current account key this is, or None."""
     owner = key_owner(account, state)

@@ -46,7 +46,8 @@ def decode_conditions(data: bytes | None) -> dict[bytes, Condition]:
 
 def conditions_of(pid: bytes, state: Values) -> dict[bytes, Condition]:
     """Return the conditions of a patient's consents, including ended ones, by consent id."""
-    return decode_conditions(state.get(state_keys.conditions(pid)))
+    data = state.get(state_keys.conditions(pid))
+    return {} if data is None else decode_conditions(data)
 
 
 def used_up(consents: Iterable[Consent], ids: Collection[bytes]) -> list[Consent]:

@@ -112,6 +112,8 @@ class Question(Value, frozen=True):
     author: AccountKey
     time_ms: int
     cosigners: Sequence[AccountKey] = ()
+    patient: directory.Identity | None = None
+    """The patient's entry in the directory, if the caller has loaded it already."""
 
     def as_access(self, consent_id: bytes | None, state: StateView) -> contracts.Access:
         """Describe a staff member's request, which the consents allow, to a policy."""

@@ -223,7 +223,9 @@ def _by_consents(question: Question, state: StateView, failed: Collection[bytes]
         state.apply(
             {state_keys.consent(one.terms.pid, one.terms.consent_id): encode(one) for one in used_up(held, failed)}
         )
-    return decisions.evaluate(question.request, question.author, question.time_ms, state, question.cosigners)
+    return decisions.evaluate(
+        question.request, question.author, question.time_ms, state, question.cosigners, question.patient
+    )
 
 
 def _denied(question: Question, decision: Decision, verdict: PolicyVerdict) -> Judgement:

@@ -12,7 +12,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent import granting
 from p2pledger.health.consent.evaluator import EvaluationContext
 from p2pledger.health.consent.reach import ReachQuery
-from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.health.consent.rule import ConsentRule, decide_unrestricted
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.decisions import decide
 from p2pledger.health.enrolment.status import Merge, PatientStatus
@@ -119,6 +119,29 @@ def test_the_cached_rule_for_one_basis_decides_like_that_for_all_consents(monkey
             assert decision == whole.decide(request, reader, case.setting), case
             seen[not decision.code, len(rule.held.consents) < len(held.consents)] += 1
     assert len(seen) == 4 and min(seen.values()) >= ENOUGH, seen
+
+
+def test_a_patient_with_a_few_simple_consents_is_judged_like_any_other(monkeypatch):
+    """The whole rule is the oracle, for every history and for each of its consents alone."""
+    monkeypatch.setattr(decisions, "require_patient", lambda *_: SimpleNamespace(organisation=policies._HANDLES["me"]))
+    seen = Counter()
+    for case in cases(6, SEARCHED // 6):
+        history, reader = case.held(case.next("permission")), policies.reader_record(case.reader)
+        for held in (history, *(replace(history, consents=[one], merged=()) for one in history.consents)):
+            conditional = {one.terms.consent_id for one in held.consents if case.rng.random() < 0.1}
+            state = Overlay(NOTHING)
+            state.apply(
+                {**granting.OPENING_WRITES, state_keys.consent_count(held.pid): encode((len(held.consents), 0))}
+            )
+            state.apply({key: row for one in held.identities for key, row in rows_of(one, conditional).items()})
+            whole = ConsentRule.of(decisions.consents_of(held.pid, state))
+            for request in histories.every_way(case.request, case.reader, held):
+                permissions = decisions._unrestricted_consents(held.pid, request.basis, state)
+                if permissions is not None:
+                    decision = decide_unrestricted(permissions, request, reader, case.setting)
+                    assert decision == whole.decide(request, reader, case.setting), case
+                    seen[not decision.code, request.basis is None] += 1
+    assert len(seen) == 4, seen
 
 
 def test_granting_never_denies_and_restricting_never_allows():

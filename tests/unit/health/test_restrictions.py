@@ -72,7 +72,7 @@ def test_further_permissions_cost_an_access_nothing_and_a_restriction_holds_at_o
     scan = decisions.scan_matching
     monkeypatch.setattr(decisions, "scan_matching", lambda *arguments: scans.append(1) or scan(*arguments))
     ward.sign(ward.terms("his", HIM))
-    for number in range(3):
+    for number in range(decisions.FEW_CONSENTS + 3):  # A few are simply read again.
         ward.sign(PermissionGrant(ward.terms(f"other {number}", HOSPITAL)))
         assert ward.decide(basis=id16("his"), actor_opening=HIM).is_allowed
     assert len(scans) == 1

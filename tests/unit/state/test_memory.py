@@ -10,7 +10,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height
 from p2pledger.state import memory
-from p2pledger.state.memory import remembered, scan_matching
+from p2pledger.state.memory import remembered, remembered_if_frequent, scan_matching
 from p2pledger.state.overlay import BlockDraft, Overlay
 from p2pledger.state.view import NOTHING, StateView
 from p2pledger.storage.memory import MemoryStateStore
@@ -223,3 +223,15 @@ class Memories(RuleBasedStateMachine):
 
 Memories.TestCase.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
 TestMemories = Memories.TestCase
+
+
+def test_only_frequent_arguments_are_remembered_and_a_write_shows_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory, "COUNTED_MAX", 8)
+    state, read = Overlay(NOTHING), remembered_if_frequent(pointed_at)
+    for number in range(100):
+        assert read(b"rare%d" % number, state) == (None, None)
+    assert not state.derived and len(state.memory.uses) <= 8
+    for value in (b"%d" % number for number in range(2 * memory.FREQUENT_USES)):
+        state.apply({b"a": value})
+        assert read(b"a", state) == (value, None)
+    assert list(state.derived) == [(pointed_at, b"a")]
