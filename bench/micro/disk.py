@@ -2,7 +2,8 @@
 
 The chain is built offline in one validator's home, as for a prefilled stage. With more validators only the certificates
 grow, by 64 bytes per block for each member of a quorum. The output shows the sizes after each tenth of the run, and
-then extrapolates to ten million transactions.
+then extrapolates to ten million transactions. The clock stands still and a short run ends while the write-ahead log
+still grows, so this overstates the state store; `growth.py` measures its lasting slope.
 
 With --keep-mib, old blocks are archived as the chain grows, as with a node's `retention.mib_max`. With --budget-gb, the
 exit status is 1 if the stores and archives together exceed the budget.
@@ -49,15 +50,15 @@ def grow(
             one.data for one in chain(population.registrations(), population.stock(workload, transactions, 0.0))
         ):
             pass
-        yield _held(home, 0)
+        yield bytes_on_disk(home, 0)
         due, first = transactions / 10, history.written
         for written in history.extend(one.data for one in population.plan(workload, transactions, 0.0)):
             if written - first >= due:
-                yield _held(home, written - first)
+                yield bytes_on_disk(home, written - first)
                 due += transactions / 10
 
 
-def _held(home: Home, transactions: int) -> dict[str, float]:
+def bytes_on_disk(home: Home, transactions: int) -> dict[str, float]:
     """Return the allocated size of each part. LMDB's files are sparse, so their length would overstate it."""
     places = (home.ledger, home.state, home.archives)
     files = [[] if place is None or not place.exists() else list(place.iterdir()) for place in places]
