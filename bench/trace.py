@@ -2,7 +2,7 @@
 
 Each validator records when a transaction reaches its client port, is checked and is sealed into a batch, and when its
 block is proposed, prepared, committed and executed. All use the machine's monotonic clock. The output gives the
-duration of each step at the validator that received the transaction.
+duration of each step at the validator that received the transaction, and the long jobs that the slowest ones met.
 """
 
 import argparse
@@ -13,8 +13,11 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
+from bench import tables
+from bench.pauses import Pause, pauses_table, record_pauses
 from bench.progress import ProgressDisplay
 from bench.run import start
 from bench.scenario import Point, Scenario, Stage
@@ -73,6 +76,8 @@ def trace_this_process() -> None:
     before(Driver, "_perform_one", performed)
     path = Path(os.environ[FOLDER], f"{os.getpid()}.json")
     atexit.register(lambda: path.write_text(json.dumps(moments)))
+    pauses = record_pauses()
+    atexit.register(lambda: path.with_suffix(".pauses").write_text(json.dumps(pauses)))
 
 
 def steps(traces: Sequence[Sequence[Moment]]) -> list[list[float]]:
@@ -96,14 +101,20 @@ def steps(traces: Sequence[Sequence[Moment]]) -> list[list[float]]:
     return found
 
 
+def slowest(ways: Sequence[Sequence[float]]) -> list[Sequence[float]]:
+    """Return the hundredth of the transactions that took longest."""
+    return sorted(ways, key=lambda way: way[0] - way[-1])[: max(1, len(ways) // 100)]
+
+
 def table(ways: Sequence[Sequence[float]]) -> str:
     """Format the duration of each step, in milliseconds."""
-    lines = [f"{len(ways)} transactions          p50 ms   p90 ms"]
+    lines = [f"{len(ways)} transactions          p50 ms   p90 ms   mean of the slowest 1%"]
     pairs = [*zip(range(6), range(1, 7), strict=True), (0, 6)]
     for earlier, later in pairs:
         took = sorted(1000 * (way[later] - way[earlier]) for way in ways)
+        tail = fmean(1000 * (way[later] - way[earlier]) for way in slowest(ways))
         name = f"{STEPS[earlier]} to {STEPS[later]}"
-        lines.append(f"{name:24} {quantile(took, 0.5):8.1f} {quantile(took, 0.9):8.1f}")
+        lines.append(f"{name:24} {quantile(took, 0.5):8.1f} {quantile(took, 0.9):8.1f} {tail:8.1f}")
     return "\n".join(lines)
 
 
@@ -121,7 +132,11 @@ def main() -> None:
         os.environ["PYTHONPATH"] = os.pathsep.join([name, str(Path(__file__).parents[1])])
         os.environ[FOLDER] = name
         start(scenario, folder / "out", ProgressDisplay())
-        print(table(steps([json.loads(path.read_text()) for path in folder.glob("*.json")])))
+        ways = steps([json.loads(path.read_text()) for path in folder.glob("*.json")])
+        if not ways:
+            raise SystemExit("no transaction was traced from start to end")
+        pauses = [Pause(*one) for path in folder.glob("*.pauses") for one in json.loads(path.read_text())]
+        print(table(ways), tables.plain(pauses_table(pauses, ways, slowest(ways))), sep="\n\n")
 
 
 if __name__ == "__main__":

@@ -131,6 +131,7 @@ class Engine:
         seat = self.validator if self.validator in charter.validators else None
         replica, timers, router, executor = Replica(charter, seat), self._timers, self.router, self.executor
         self.replica = replica
+        self.flushing.position = sum(member.node < self.me for member in charter.validators.members)
         self._votes = VoteChecks(replica)
         self.peer_activity = PeerActivity(replica, timers)
         self._watch = PrimaryWatch(replica, self._batches, timers)

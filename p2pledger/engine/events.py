@@ -234,6 +234,8 @@ class Flush(Value, frozen=True):
     """Write to the state store in the background, and reply with `Flushed`."""
 
     flush: StateFlush
+    delay_ms: int = 0
+    """How long to wait first. Later writes to the state store stay behind this one."""
 
 
 class WriteLines(Value, frozen=True):

@@ -13,10 +13,11 @@ from collections.abc import Callable, Iterator
 from p2pledger.chain.pruned import PrunedBatch, prunable
 from p2pledger.engine.events import Archived, EngineEffect, Flush, Flushed, Write
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, PruningStep, PutPruned
+from p2pledger.engine.ports import LedgerStore, PruningStep, PutPruned, StateFlush
 from p2pledger.engine.retention import RetentionEnforcer
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.contract import Pruning
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import BatchId, Height, TransactionId
@@ -25,6 +26,11 @@ STEP_HEIGHTS = 1_000
 STEP_BYTES = 8 * 1024 * 1024
 """The size of one pruning step. A step is one durable write, which delays votes; this keeps it to tens of
 milliseconds.
+"""
+LIGHT_BLOCK_TRANSACTIONS = 100
+STAGGER_MS, STAGGER_GROUPS = 100, 4
+"""Under a light, steady load the validators flush in this many groups, this far apart. All reach a checkpoint in the
+same block, and a flush slows a node down, so otherwise no quorum would be at full speed.
 """
 
 
@@ -38,6 +44,8 @@ class FlushPolicy:
         self.letting_go = RetentionEnforcer(executor, ledger, timers, shown)
         self._executor = executor
         self._ledger = ledger
+        self.position = 0
+        """This node's position among the validators."""
 
     def hear(self, event: Flushed | Archived) -> Iterator[EngineEffect]:
         """Handle the completion of a state flush, or of archiving old blocks."""
@@ -62,7 +70,13 @@ class FlushPolicy:
         flush = self._executor.take_flush(forgetting)
         assert flush is not None, "nothing has happened since it might be taken"
         yield from (Write(write) for write in writes)
-        yield Flush(flush)
+        yield Flush(flush, self._delay_ms(flush))
+
+    def _delay_ms(self, flush: StateFlush) -> int:
+        """Return our group's delay. There is none under heavy load, or if somebody may be waiting for a proof."""
+        is_light = limits.BACKLOG_TRANSACTIONS <= len(flush.receipts) <= LIGHT_BLOCK_TRANSACTIONS * len(flush.effects)
+        is_steady = not self._executor.last.is_empty and 4 * len(flush.effects) >= limits.CHECKPOINT_INTERVAL
+        return STAGGER_MS * (1 + self.position % STAGGER_GROUPS) if is_light and is_steady else 0
 
     def _step(self) -> tuple[list[PutPruned], PruningStep] | None:
         number, upto = self._executor.forgotten

@@ -420,6 +420,8 @@ class Driver:
     async def _flush_in_background(self) -> None:
         while True:
             while self._flushes:
+                if isinstance(self._flushes[0], Flush) and self._flushes[0].delay_ms:
+                    await trio.sleep(self._flushes[0].delay_ms / 1000)
                 async with self.state_writes:
                     self.post(await self._write_state(self._flushes[0]))
                     self._flushes.popleft()
