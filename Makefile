@@ -359,8 +359,8 @@ test-containers: $(VENV)/.remote $(VENV)/.dev build/tools/.containers pages  ## 
 	$(APT_INSTALL) iproute2 mount openssl postgresql
 	PATH="$(CURDIR)/build/tools/bin:$$PATH" $(PYTEST) --group containers
 
-bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.3.0 at equal loads, five times in turn, about 35 minutes
-	$(PY) -m bench run pairs $(BENCH_ARGS)
+bench-pairs: $(VENV)/.bench  ## short loads in turn with CometBFT (needs Go), with confidence intervals, about 40 minutes
+	$(PY) -m bench run alternating $(BENCH_ARGS)
 
 packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debian package; with portal and native code, so it needs Rust
 	rm -rf dist

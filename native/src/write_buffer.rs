@@ -117,7 +117,7 @@ struct Change {
     size: usize,
 }
 
-#[pyclass(frozen, skip_from_py_object)]
+#[pyclass(frozen)]
 #[derive(Clone)]
 pub struct WriteBuffer(Arc<Mutex<State>>);
 
