@@ -1,7 +1,7 @@
 """Measure the lasting growth of each table of the state store, on a chain whose clock moves.
 
-Accesses expire after about a week, log lines are packed after a day, and the write-ahead log is first shortened after
-some 400,000 transactions. So the slopes are fitted to the second half of the run. Old blocks are archived, as with
+Accesses expire after about a week, log lines are packed after a day, and the write-ahead log grows until the
+buffer's second pass. So the slopes are fitted to the second half of the run. Old blocks are archived, as with
 `retention.mib_max = 16`. The transactions include the grants and leases that the mix goes on to end.
 """
 
@@ -50,6 +50,7 @@ def grow(folder: Path, workload: str, patients: int, days: int, per_day: int) ->
                 now_ms = began_ms + (history.written - registered) * DAY_MS // per_day
                 people.advance_to(now_ms)
             history.idle()
+            history.idle()  # This publishes the checkpoint. Until then an older snapshot keeps pages from being reused.
             _pack_lines(history, now_ms)
             files, by_table = bytes_on_disk(home, history.written - registered), history.state.table_bytes()
             whole = files.pop("state")
@@ -61,7 +62,10 @@ def _pack_lines(history: History, now_ms: int) -> None:
     executor = history.executor
     start: bytes | None = b""
     while executor.logs is not None and start is not None:
-        rows, start = pack_step(executor.logs, executor.line_rows, start, now_ms)
+        rows: dict[bytes, bytes | None] = {}
+        while start is not None and len(rows) < STEP:  # Several steps share a write, to save time.
+            packed, start = pack_step(executor.logs, executor.line_rows, start, now_ms)
+            rows |= packed
         if rows:
             executor.begin_line_write()
             history.state.write_lines(rows)

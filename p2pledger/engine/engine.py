@@ -556,7 +556,7 @@ class Engine:
     # Time
 
     def _on_woke(self) -> Iterator[EngineEffect]:
-        if self._timers.woke_up_late(self.replica.parameters.timeout_ms // 2):  # This node was paused (P8).
+        if self._timers.woke_up_late(self._overload.pause_ms):  # This node was paused (P8).
             self._reset_watches()
             self._timers.postpone("progress", self.replica.parameters.timeout_ms)
         self._overload.on_wake_up()

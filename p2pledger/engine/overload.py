@@ -56,6 +56,11 @@ class OverloadAllowance:
         self._due_ms = None
 
     @property
+    def pause_ms(self) -> int:
+        """How late a wake-up must be to count as a pause. Work must not keep restarting the watch on the primary."""
+        return self._timeout_ms // 2 if self._due_ms is None else EXTRA_TIMEOUTS_MAX * self._timeout_ms
+
+    @property
     def timeout_ms(self) -> int:
         """The base timeout, with the most that was added to it for a recent block."""
         return self._timeout_ms + max(self._extras_ms)

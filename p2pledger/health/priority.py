@@ -28,6 +28,7 @@ from p2pledger.health.policies.conditions import ConsentGrantIf, conditions_of
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.primitives.codec import Record
+from p2pledger.state.memory import remembered_if_frequent
 from p2pledger.state.view import StateView
 
 _CONSENTS = b"consents of "
@@ -102,6 +103,12 @@ def _created_by(operation: Record) -> Iterator[bytes]:
     """Yield what an operation provides to the others in its own transaction."""
     if isinstance(operation, PatientEnrol | ConsentGrant | ConsentGrantIf | PermissionGrant | PaperConsent | Restrict):
         yield from _changed_by(operation)
+
+
+@remembered_if_frequent
+def _glass_limits(pid: bytes, state: StateView) -> tuple[bytes, ...]:
+    """Return the ids of a patient's consents that limit breaking the glass. Unverified requests can ask for this."""
+    return tuple(one.terms.consent_id for one in consent_contracts.load_all(pid, state) if one.terms.btg != "policy")
 
 
 @dataclass(slots=True)
@@ -179,8 +186,7 @@ class _Dependencies:
         self._need(sender if reader is None else reader.did, may_break_glass)
         self._person(request.pid)
         for pid in self._identities(request.pid):
-            held = consent_contracts.load_all(pid, state)
-            limiting = [one.terms.consent_id for one in held if one.terms.btg != "policy"]
+            limiting = _glass_limits(pid, state)
             self.subjects.update((pid, _GLASS_LIMITS + pid), limiting)
             if limiting:  # A later consent can end a merged identity's limit.
                 self._all_consents(request.pid)

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import cache
 from select import select
 
-ARENAS = 2
-"""The arenas that all threads share. More would not be faster, because most allocations hold the GIL."""
+ARENAS = 1
+"""The arenas that all threads share. With two, the write buffer's rows wander between them, and leave gaps in both."""
 TRIM_S = 60.0
 _M_ARENA_MAX = -8
 

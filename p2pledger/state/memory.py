@@ -24,11 +24,11 @@ Matches = Callable[[bytes], bool]
 _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
 """The cache is cleared when it holds this many keys. The set of frequently read keys is far smaller."""
-DERIVED_MAX = 65_536
+DERIVED_MAX = 16_384
 """The cache is also cleared at this many derived values. Dropped values count, as their other dependencies still list
 them.
 """
-DEPENDENCIES_MAX = 131_072
+DEPENDENCIES_MAX = 65_536
 """It is also cleared once they have recorded this many keys and prefixes. Most values read one or two, but some read
 hundreds, and each takes a few hundred bytes.
 """
@@ -36,7 +36,7 @@ LARGE_BYTES, LARGE_BYTES_MAX = 1_024, 8 * 1024**2
 """A derived value is large if it was made from more bytes than the first number. The cache is cleared when the large
 ones exceed the second number.
 """
-FREQUENT_USES, COUNTED_MAX = 4, 4_096
+FREQUENT_USES, COUNTED_MAX = 12, 4_096
 """An argument of `remembered_if_frequent` is frequent at this many uses. Counting restarts at that many arguments."""
 
 

@@ -113,6 +113,16 @@ def test_a_primary_that_crashes_under_overload_is_replaced() -> None:
 
 
 @pytest.mark.long
+def test_a_primary_that_ignores_one_nodes_batches_under_overload_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    chain = OverloadedChain(Overload(), 1)
+    primary, victim, *_ = sorted(chain.cluster.nodes, key=lambda one: not one.engine.replica.is_primary)
+    chain.fill()
+    monkeypatch.setattr(primary.engine._batches, "_has_room", lambda origin: origin != victim.id)
+    chain.run(25_000)
+    assert {one.engine.replica.view for one in chain.cluster.nodes} == {1}
+
+
+@pytest.mark.long
 def test_a_fast_primary_does_not_outrun_the_drift_of_slow_backups() -> None:
     """With a long timeout, large open blocks would be too old by the time that the backups get to check them (P3)."""
     chain = OverloadedChain(Overload(6_000, 4.0, {"timeout_ms": 30_000, "timeout_cap_ms": 30_000}), 1)

@@ -40,7 +40,7 @@ from p2pledger.health.identity.directory import Identity
 from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height
-from p2pledger.state.memory import remembered, scan_matching
+from p2pledger.state.memory import remembered_if_frequent, scan_matching
 from p2pledger.state.view import StateView
 
 FEW_CONSENTS = 4
@@ -221,7 +221,7 @@ def _unrestricted_consents(pid: bytes, basis: bytes | None, state: StateView) ->
     return consents
 
 
-@remembered
+@remembered_if_frequent
 def _rule_for(wanted: tuple[bytes, bytes | None], state: StateView) -> ConsentRule:
     """Prepare the rule for the requests that name this patient and basis."""
     pid, basis = wanted

@@ -100,6 +100,7 @@ def rows_of(held, conditional):
 
 def test_the_cached_rule_for_one_basis_decides_like_that_for_all_consents(monkeypatch):
     """One state takes all histories in turn, so whatever stayed cached from the last one would show."""
+    monkeypatch.setattr("p2pledger.state.memory.FREQUENT_USES", 1)
     monkeypatch.setattr(decisions, "require_patient", lambda *_: SimpleNamespace(organisation=policies._HANDLES["me"]))
     state, rows, seen = Overlay(NOTHING), {}, Counter()
     state.apply(granting.OPENING_WRITES)

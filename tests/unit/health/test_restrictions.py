@@ -14,6 +14,7 @@ from p2pledger.health.enrolment import decisions
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import four
+from p2pledger.state.memory import FREQUENT_USES
 from p2pledger.trials.consents import objects
 from p2pledger.wallet.consent_entries import ConsentDocument, entries_of
 from p2pledger.wallet.consents import RepresentedPatient, grant_consent
@@ -72,10 +73,10 @@ def test_further_permissions_cost_an_access_nothing_and_a_restriction_holds_at_o
     scan = decisions.scan_matching
     monkeypatch.setattr(decisions, "scan_matching", lambda *arguments: scans.append(1) or scan(*arguments))
     ward.sign(ward.terms("his", HIM))
-    for number in range(decisions.FEW_CONSENTS + 3):  # A few are simply read again.
+    for number in range(decisions.FEW_CONSENTS + 2 * FREQUENT_USES):  # At first her consents are read again.
         ward.sign(PermissionGrant(ward.terms(f"other {number}", HOSPITAL)))
         assert ward.decide(basis=id16("his"), actor_opening=HIM).is_allowed
-    assert len(scans) == 1
+    assert len(scans) == FREQUENT_USES
     ward.sign(restriction())
     assert ward.decide(basis=id16("his"), actor_opening=HIM).decision == Code.E_OBJECTION
 
