@@ -86,7 +86,7 @@ def slopes(days: Sequence[Sizes]) -> tables.Table:
 
 def main(given: Sequence[str] | None = None) -> None:
     """Parse the arguments, run the benchmark and print the results."""
-    parser = argparse.ArgumentParser(prog="python -m bench.micro growth", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench.micro.growth", description=__doc__)
     parser.add_argument("workload", nargs="?", default="regional", choices=("minimal", "health", "regional"))
     parser.add_argument("--patients", type=int, default=30_000)
     parser.add_argument("--days", type=int, default=50)
@@ -103,3 +103,7 @@ def main(given: Sequence[str] | None = None) -> None:
             shown = ", ".join(f"{part} {size / 1e6:.0f}" for part, size in sizes.items() if part != "transactions")
             print(f"day {len(days)}, {sizes['transactions']:,.0f} transactions, MB: {shown}", flush=True)
     print(tables.plain(slopes(days)))
+
+
+if __name__ == "__main__":
+    main()
