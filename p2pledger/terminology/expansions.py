@@ -31,6 +31,10 @@ class ExpansionFailed(InvalidInput):
     """The server refused an expansion, or gave only a part of it."""
 
 
+class NotOnServer(ExpansionFailed):
+    """The server seems to lack the system or concept. Its words are the only sign, so it may have failed otherwise."""
+
+
 class Member(NamedTuple):
     """A code in an expansion."""
 
@@ -52,7 +56,7 @@ class TerminologyServer:
     def expand(self, system: str, *condition: str) -> Iterator[Member]:
         """Yield a system's codes, or those that meet a condition (property, operator, value).
 
-        Yield nothing if the server knows no such system or concept. Raise ExpansionFailed, InvalidInput or Unavailable.
+        Raise NotOnServer, ExpansionFailed, InvalidInput or Unavailable.
         """
         include: dict[str, Any] = {"system": system}
         if condition:
@@ -95,9 +99,9 @@ class TerminologyServer:
         said = " ".join(str(one[name]) for one in parts for name in ("code", "text", "diagnostics") if name in one)
         if _HAPI_TOO_MANY in said and count == PAGE:
             return self._page(include, offset, what, _AT_ONCE)
-        if offset == 0 and _UNKNOWN.search(said):
-            return {}
-        raise ExpansionFailed(f"the server answered {status} for {what}: {said[:300]!r}")
+        failure = NotOnServer if offset == 0 and _UNKNOWN.search(said) else ExpansionFailed
+        limits = " (HAPI's limits are maximumExpansionSize and preExpandValueSetsMaxCount)" * (_HAPI_TOO_MANY in said)
+        raise failure(f"the server answered {status} for {what}: {said[:300]!r}{limits}")
 
     async def _post(self, resource: Mapping[str, Any]) -> tuple[int, bytes]:
         headers = {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON}

@@ -4,7 +4,7 @@ An expansion has a hierarchy and names, but no maps, history or other relationsh
 """
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from tempfile import TemporaryFile
 from typing import IO
 
@@ -12,28 +12,32 @@ from p2pledger.fhir.code_systems import LOINC, RXNORM, SNOMED
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.terminology import loinc, rxnorm, snomed
 from p2pledger.terminology.derived import TITLES, DerivedTable
-from p2pledger.terminology.expansions import ExpansionFailed, Member, TerminologyServer
+from p2pledger.terminology.expansions import ExpansionFailed, Member, NotOnServer, TerminologyServer
 from p2pledger.terminology.graph import Graph, of_narrowest_roots
 from p2pledger.terminology.names import distinctive_names
 from p2pledger.terminology.roots import Roots
 
 
-def derive_from_server(server: TerminologyServer, roots: Roots) -> Iterator[DerivedTable]:
+def derive_from_server(server: TerminologyServer, roots: Roots, warn: Callable[[str], None]) -> Iterator[DerivedTable]:
     """Yield a table for each system that the server has. Raise InvalidInput at the end if one could not be built."""
-    failures, has_any = [], False
+    failures, has_any = list[str](), False
     for system, derive in ((SNOMED, _snomed), (RXNORM, _rxnorm), (LOINC, _loinc)):
         table = DerivedTable(system, server.url)
         try:
             with TemporaryFile("w+") as spool:
                 derive(_Build(table, server, roots, spool))
         except ExpansionFailed as error:
-            failures.append(f"no table of {TITLES[system]} was built, because {error}")
+            is_absent = isinstance(error, NotOnServer) and not table.codes
+            report = warn if is_absent else failures.append
+            report(f"no table of {TITLES[system]} was built, because {error}")
             continue
         if table.codes:
             has_any = True
             yield table
+        else:
+            warn(f"no table of {TITLES[system]} was built, because the server lists no codes of it")
     if failures:
-        raise InvalidInput(f"{'; '.join(failures)}. Raise the server's limit for expansions, or use the release files")
+        raise InvalidInput(f"{'; '.join(failures)}. Correct that on the server, or use the release files")
     if not has_any:
         raise InvalidInput(f"{server.url} expands neither SNOMED CT, RxNorm nor LOINC; is it the server's base URL?")
 
@@ -67,14 +71,25 @@ class _Build:
 
 def _snomed(build: _Build) -> None:
     table, roots = build.table, build.roots
-    below = {root: build.add(build.server.expand(SNOMED, "concept", "is-a", root)) for root in roots.snomed}
-    refusal = None
+    below, unknown, refusal = {}, {}, None
+    for root in roots.snomed:
+        try:
+            below[root] = build.add(build.server.expand(SNOMED, "concept", "is-a", root))
+        except NotOnServer as error:
+            unknown[root] = error
     try:
         build.add(build.server.expand(SNOMED))
     except ExpansionFailed as error:
+        if not table.codes:
+            raise
         refusal = error
-    if not table.codes and refusal is None:
+    if not table.codes:
         return
+    # In both cases, the table would call the concepts below a root ordinary.
+    for root in (one for one in unknown if one in table.codes):
+        raise unknown[root]
+    if not any(codes - {root} for root, codes in below.items()):
+        raise ExpansionFailed("the server lists no concepts below the roots, and may still be indexing them")
     # Some versions of HAPI leave the root out of its own expansion.
     below = {root: codes | {root} for root, codes in below.items() if codes or root in table.codes}
     snomed.warn_of_missing_roots(table, roots, below)
@@ -94,12 +109,20 @@ def _rxnorm(build: _Build) -> None:
 def _loinc(build: _Build) -> None:
     if not build.add(one for one in build.server.expand(LOINC) if one.english):
         return
-    empty = []
+    empty, refusals, has_classes = [], [], False
     for kind in (*build.roots.loinc_classes, loinc.TOXICOLOGY):
-        members = [one for name in (kind, f"PANEL.{kind}") for one in build.server.expand(LOINC, "CLASS", "=", name)]
+        members = list[Member]()
+        for name in (kind, f"PANEL.{kind}"):
+            try:
+                members += build.server.expand(LOINC, "CLASS", "=", name)
+            except NotOnServer as error:  # Not every class has panels.
+                refusals.append(error)
+        has_classes |= bool(members)
         for one in members:
             build.table.label(one.code, loinc.labels_of_term(kind, one.english, build.roots))
         empty += [] if members else [kind]
+    if refusals and not has_classes:
+        raise refusals[0]
     loinc.warn_of_empty_classes(build.table, empty)
     build.choose_names()
     build.table.names = {key: one for key, one in build.table.names.items() if loinc.is_full_name(key.strip("^$"))}

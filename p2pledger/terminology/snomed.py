@@ -28,8 +28,11 @@ _DEFINED_BY = frozenset({"246090004", "363589002", "363702006", "42752001", "246
 """Associated finding, associated procedure, has focus, due to, causative agent."""
 _MADE_OF = frozenset({"127489000", "762949000", "738774007", "774160008", "10362801000001104"})
 """Active ingredient, precise active ingredient, modification of, contains clinical drug, and the UK's ingredient."""
-_SUCCESSORS = frozenset({"900000000000523009", "900000000000526001", "900000000000527005", "900000000000528000"})
-"""The reference sets "possibly equivalent to", "replaced by", "same as" and "was a"."""
+_SUCCESSORS = frozenset(
+    {"900000000000523009", "900000000000526001", "900000000000527005", "900000000000528000"}
+    | {"900000000000530003", "1186921001", "1186924009"}
+)
+"""Possibly equivalent to, replaced by, same as, was a; alternative, possibly replaced by, partially equivalent to."""
 _ICD_10_MAPS = frozenset({"447562003", "6011000124106", "999002271000000101"})
 """The international, US and UK maps. The UK's file also maps to OPCS-4, whose codes look alike."""
 _TAG = re.compile(r" \(([^()]*)\)$")

@@ -37,7 +37,7 @@ def write(folder):
         ((code(n), *kind, name()) for n in range(CONCEPTS) for kind in kinds),
         ((code(n), kind, above(n), active) for n in range(16, CONCEPTS) for kind, active in links),
         (("447562003", code(n), "TRUE", "I10" if n % 16 else "F20") for n in range(300_000)),
-        ((code(n), above(n)) for n in range(16, 300_000)),
+        (("900000000000527005", code(n), above(n)) for n in range(16, 300_000)),
     )
     sources, relations = ("RXNORM", "MSH", "VANDF"), ("has_ingredient", "tradename_of", *["isa"] * 16)
     yield releases.rxnorm_release(

@@ -102,7 +102,7 @@ def _from_server(url: str, token_file: Path | None, outgoing: Path | None, roots
     if token_file and not is_secure_url(url):
         raise InvalidInput("a token is sent only over HTTPS; give --server a URL with https://")
     token = _text(token_file).strip() if token_file else ""
-    return derive_from_server(TerminologyServer(url, _progress, token, read_outgoing(outgoing)), roots)
+    return derive_from_server(TerminologyServer(url, _progress, token, read_outgoing(outgoing)), roots, _warn)
 
 
 def _write(table: "DerivedTable", roots: "Roots", folder: Path) -> dict[str, object]:
@@ -120,8 +120,12 @@ def _write(table: "DerivedTable", roots: "Roots", folder: Path) -> dict[str, obj
         raise StoreError(f"{path} cannot be written: {error.strerror}") from error
     say(f"Wrote {path}")
     for warning in table.warnings:
-        say(f"warning: {warning}")
+        _warn(warning)
     return {"table": path.name, "codes": len(table.codes), "sensitive": len(table.labels), "names": len(table.names)}
+
+
+def _warn(warning: str) -> None:
+    say(f"warning: {warning}")
 
 
 def _progress(name: str, done: int, total: int) -> None:

@@ -38,7 +38,7 @@ def archive(path, files):
 
 def snomed_release(path, concepts, names, relationships, maps=(), successors=()):
     """Rows are (code, active), (code, language, type, term), (code, type, target, active), (refset, code, rule,
-    target) and (old, new)."""
+    target) and (refset, old, new)."""
     parts = (
         ((code, active, "900000000000074008") for code, active in concepts),
         ((n, 1, *row, "900000000000448009") for n, row in enumerate(names)),
@@ -47,7 +47,7 @@ def snomed_release(path, concepts, names, relationships, maps=(), successors=())
             for n, (code, kind, target, active) in enumerate(relationships)
         ),
         ((n, 1, *row[:2], 1, 1, row[2], "", row[3], "447561005", "447637006") for n, row in enumerate(maps)),
-        ((n, 1, "900000000000527005", *row) for n, row in enumerate(successors)),
+        ((n, 1, *row) for n, row in enumerate(successors)),
     )
     files = zip(RF2.items(), parts, strict=True)
     return archive(

@@ -29,6 +29,7 @@ CONCEPTS = {  # The English name, the relationship to another concept, and the e
     sctid(10): ("Labor (finding)", None, "SEX"),
     sctid(11): ("Extraction of tooth (procedure)", None, "N"),
     sctid(12): ("Retired (disorder)", None, "PSY"),
+    sctid(13): ("Split in two (disorder)", None, "COGN"),
 }
 MAPS = [
     ("447562003", sctid(10), "TRUE", "O80.9"),
@@ -37,6 +38,7 @@ MAPS = [
     ("999002271000000101", sctid(5), "", "F453"),
     ("999002271000000101", sctid(5), "", "R068"),
 ]
+SUCCESSORS = [("900000000000527005", sctid(12), sctid(2)), ("1186924009", sctid(13), sctid(3))]
 SPANISH = {1: "esquizofrenia", 2: "depresión", 5: "depresión respiratoria"}
 
 
@@ -57,12 +59,12 @@ def of_text(text, tables):
 
 @pytest.fixture
 def snomed(tmp_path):
-    concepts = [(code, int(code != sctid(12))) for code in CONCEPTS]
+    concepts = [(code, int(code not in (sctid(12), sctid(13)))) for code in CONCEPTS]
     names = [(code, "en", FULL_NAME, one[0]) for code, one in CONCEPTS.items()]
     links = [(code, *one[1]) for code, one in CONCEPTS.items() if one[1]]
     spanish = [(sctid(number), "es", SYNONYM, name) for number, name in SPANISH.items()]
     return (
-        releases.snomed_release(tmp_path / "int.zip", concepts, names, links, MAPS, [(sctid(12), sctid(2))]),
+        releases.snomed_release(tmp_path / "int.zip", concepts, names, links, MAPS, SUCCESSORS),
         releases.snomed_release(tmp_path / "es.zip", (), spanish, ()),
     )
 

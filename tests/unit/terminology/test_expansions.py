@@ -4,7 +4,12 @@ import json
 
 import pytest
 
+from p2pledger.fhir.code_systems import LOINC, SNOMED
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.terminology.expansions import ExpansionFailed, TerminologyServer
+from p2pledger.terminology.from_server import derive_from_server
+from p2pledger.terminology.roots import Roots
+from tests.unit.terminology.releases import DEMENTIA, MENTAL
 
 CODES = [str(number) for number in range(2_500)]
 
@@ -29,3 +34,38 @@ def test_all_pages_are_read_whatever_their_size(total):
 def test_a_server_that_repeats_its_first_page_is_refused(total):
     with pytest.raises(ExpansionFailed, match="only the first 1,000"):
         expanded(lambda _: (CODES[:1_000], total))
+
+
+def derived(expansions):
+    """Build from a server that has these codes for each system or filter value, and fails for any other."""
+
+    class Server(TerminologyServer):
+        async def _post(self, resource):
+            (include,) = resource["parameter"][0]["resource"]["compose"]["include"]
+            codes = expansions.get(include["filter"][0]["value"] if "filter" in include else include["system"])
+            if codes is None:
+                return 500, b'{"issue": [{"diagnostics": "Unknown error"}]}'
+            contains = [{"code": code, "display": "A name"} for code in codes]
+            return 200, json.dumps({"expansion": {"total": len(codes), "contains": contains}}).encode()
+
+    warnings = []
+    return [*derive_from_server(Server("", lambda *_: None), Roots.shipped(), warnings.append)], warnings
+
+
+@pytest.mark.parametrize(
+    ("expansions", "reason"),
+    [
+        ({SNOMED: [MENTAL, DEMENTIA, "1", "2"], DEMENTIA: ["1"]}, f"is-a {MENTAL}.*Unknown error"),
+        ({SNOMED: [MENTAL, "1"], MENTAL: []}, "no concepts below the roots"),
+        ({LOINC: ["1-8"]}, "CLASS.*Unknown error"),
+    ],
+)
+def test_a_filter_that_fails_does_not_make_its_codes_ordinary(expansions, reason):
+    with pytest.raises(InvalidInput, match=reason):
+        derived(expansions)
+
+
+def test_each_system_that_is_left_out_is_named():
+    (table,), warnings = derived({SNOMED: [MENTAL, "1"], MENTAL: ["1"], LOINC: []})
+    assert table.labels == {MENTAL: {"PSY"}, "1": {"PSY"}}
+    assert [one.split()[3] for one in warnings] == ["RxNorm", "LOINC"]
