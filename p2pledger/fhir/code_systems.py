@@ -46,6 +46,7 @@ class _System(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     words: str = "(?!)"
     unless: str = "(?!)"
     codes: str = "(?!)"
+    newborns: str = "(?!)"
 
 
 @cache
@@ -71,6 +72,12 @@ def readings(name: str, code: str) -> Iterator[tuple[str, str]]:
         plain = code.strip().upper().replace(" ", "")
         if plain.startswith(prefix) and re.fullmatch(system.codes, plain[len(prefix) :]):
             yield system.url, plain[len(prefix) :]
+
+
+def is_newborn_care(name: str, code: str) -> bool:
+    """Return whether a code is in a chapter about newborns, whose titles mention a pregnancy that is not their own."""
+    read = [one for part in split_code(name, code) for one in readings(name, part)]
+    return any(system.url == url and re.match(system.newborns, plain) for system in _systems() for url, plain in read)
 
 
 def split_code(name: str, code: str) -> list[str]:

@@ -14,7 +14,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from p2pledger.fhir.code_systems import NDC, NO_SYSTEM, TAG, TEXT, canonical, is_clinical_system, readings, split_code
+from p2pledger.fhir.code_systems import (
+    NDC,
+    NO_SYSTEM,
+    TAG,
+    TEXT,
+    canonical,
+    is_clinical_system,
+    is_newborn_care,
+    readings,
+    split_code,
+)
 from p2pledger.fhir.concepts import Concept, concepts
 from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, Label
@@ -143,8 +153,15 @@ def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set
     for concept in concepts(resource):
         own = (matches.get((system, code)) for system, code, _ in concept.codings if code)
         if not any(match and match.is_final for match in own):
-            found.update(*(labels_of_text(name, term_indexes(tables)) for name in concept.names))
+            found |= _by_names(concept, tables)
     return found - {"N"}, not any(matches.values()) and any(is_clinical_system(system) for system, _ in matches)
+
+
+def _by_names(concept: Concept, tables: Sequence[CodeTable]) -> set[Label]:
+    found = {label for name in concept.names for label in labels_of_text(name, term_indexes(tables))}
+    if "SEX" in found and any(is_newborn_care(_meant(system, tables), code) for system, code, _ in concept.codings):
+        found.remove("SEX")
+    return found
 
 
 def look_up(system: str, code: str, tables: Sequence[CodeTable]) -> Labels | None:
@@ -155,21 +172,35 @@ def look_up(system: str, code: str, tables: Sequence[CodeTable]) -> Labels | Non
 
 def best_match(system: str, code: str, tables: Sequence[CodeTable]) -> Match | None:
     """Look a code up under its system's own name, and in the classification of which that is an edition."""
-    own = canonical(system)
-    meant = next((table.systems[own] for table in tables if own in table.systems), system)
+    own, meant = canonical(system), _meant(system, tables)
     parts = split_code(meant, code)
     if parts != [code]:  # A row may spell a code with its marks, or a pair of codes, just as the records do.
         exact = (table.codes.get(own, {}).get(_spellings(own, code)[0]) for table in tables)
         if labels := next(filter(None, exact), None):
             return Match(len(code), labels, is_final=True)
-    found = [_best_of([*readings(meant, part), (canonical(meant), part), (own, part)], tables) for part in parts]
+    found = [_best_of(own, meant, part, tables) for part in parts]
     return found[0] if len(found) == 1 else _joined(found)
 
 
-def _best_of(spelt: Sequence[tuple[str, str]], tables: Sequence[CodeTable]) -> Match | None:
-    keys = [(system, one) for system, code in dict.fromkeys(spelt) for one in _spellings(system, code)]
-    matches = [match for table in tables for key in keys if (match := table.match(*key)) is not None]
-    return max(matches, key=lambda match: match.rank) if matches else None
+def _meant(system: str, tables: Sequence[CodeTable]) -> str:
+    """Return the system that a hospital has declared this name to stand for, or else the name itself."""
+    own = canonical(system)
+    return next((table.systems[own] for table in tables if own in table.systems), system)
+
+
+def _best_of(own: str, meant: str, code: str, tables: Sequence[CodeTable]) -> Match | None:
+    """Return the most specific match. One from another system's rows is final only if it is a written exception.
+
+    Otherwise, recognising a further system would show the records that their names have hidden until then.
+    """
+    spelt = dict.fromkeys([*readings(meant, code), (canonical(meant), code), (own, code)])
+    keys = [(system, one) for system, plain in spelt for one in _spellings(system, plain)]
+    matches = [(match, key[0]) for table in tables for key in keys if (match := table.match(*key)) is not None]
+    if not matches:
+        return None
+    best, system = max(matches, key=lambda pair: pair[0].rank)
+    is_exception = best.labels == ("N",) and best.rank > _ORDINARY
+    return best if system == own or is_exception else best._replace(is_final=False)
 
 
 def _joined(parts: Sequence[Match | None]) -> Match | None:

@@ -61,12 +61,20 @@ def written_codes() -> CodeTable:
 def written_terms() -> Iterator[Term]:
     """Yield the built-in terms and ingredients, without the brands that are derived."""
     yield from terms_in(_file("terms").terms, "terms.toml")
-    yield from terms_in(msgspec.toml.decode(shipped_text("roots.toml"))["ingredients"], "roots.toml")
+    yield from _ingredients()
+
+
+def _ingredients() -> Iterator[Term]:
+    return terms_in(msgspec.toml.decode(shipped_text("roots.toml"))["ingredients"], "roots.toml")
 
 
 @cache
 def _terms() -> CodeTable:
-    return CodeTable(_NAME, {}, {}, index_terms(written_terms(), _table("medicine-names").terms.names))
+    # An ingredient that is ordinary in every product is an exception only to its ATC class. As a term, it would
+    # override a hospital's shorter one, such as `diazep*`.
+    ordinary = {one for one in _ingredients() if one.labels == ("N",) and len(one.phrase) == 1 and not one.context}
+    terms = (one for one in written_terms() if one not in ordinary)
+    return CodeTable(_NAME, {}, {}, index_terms(terms, _table("medicine-names").terms.names))
 
 
 @cache

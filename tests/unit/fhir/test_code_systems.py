@@ -29,6 +29,7 @@ def test_icd_10_and_atc_are_known_under_their_national_names():
         http://hl7.org.pl/fhir/CodeSystem/pl-icd10Condition-CS urn:oid:2.16.578.1.12.4.1.1.7110
         urn:oid:1.2.276.0.76.5.409 1.2.246.537.6.1.1999
         urn:oid:1.2.752.116.1.1.1.1.3 http://terminology.hl7.org/CodeSystem/icd10CM https://www.icd10.se/
+        https://kostat.or.kr/CodeSystem/kcd-8 https://pcs.city.example/icd-10
     """
     atc = (
         "http://fhir.de/CodeSystem/bfarm/atc https://fhir.ee/CodeSystem/atc-ee urn:oid:1.2.276.0.76.5.1 urn:oid:1.2.3.4"
@@ -54,6 +55,10 @@ def test_icd_10_and_atc_are_known_under_their_national_names():
         (GERMAN, "U98.1", "HIV", "HIV?"),
         (GERMAN, "B99.1", "HIV", "HIV"),  # a national subdivision,
         (ICD_10, "P05.1", "Small for gestational age", "N"),  # and a code whose meaning we know.
+        (f"{ICD_10}-am", "Z63.71", "", "ETHUD"),
+        ("urn:oid:2.16.156.10011.2.3.3.11", "F32.900x001", "", "PSY"),
+        ("urn:oid:1.2.276.0.76.5.479", "I20105", "", "N?"),  # An Alpha-ID is a serial number.
+        ("https://icd9.city.example", "042", "", "HIV"),
         (ATC, "J05AX99", "", "N?"),
         (ATC, "N02AE01", "buprenorphine", "N"),
         ("http://www.cms.gov/Medicare/Coding/ICD10", "B211010", "", "N"),
@@ -70,6 +75,35 @@ def test_icd_10_and_atc_are_known_under_their_national_names():
 )
 def test_a_code_is_read_as_its_own_edition_means_it(system, code, display, expected):
     assert verdict(system, code, display) == expected
+
+
+@pytest.mark.parametrize(
+    ("system", "code", "display", "expected"),
+    [
+        (ICD_9_CM, "V58.69", "Methadone maintenance", "OPIOIDUD"),
+        (ICD_9_CM, "311", "Depression due to HIV", "HIV+PSY"),
+        (ICD_9_CM, "764.90", "Fetal growth retardation", "N"),
+        (ICD_9_CM, "760.2", "Fetus exposed to HIV", "HIV"),
+        (FRENCH, "C46.0", "Sarcome de Kaposi de la peau", "HIV"),
+        (FRENCH, "B59", "Pneumocystose (VIH)", "HIV"),
+        (FRENCH, "P13.4", "Traumatisme obstétrical", "N"),
+        ("urn:own", "B59", "Pneumocystosis in HIV", "HIV"),
+        ("urn:own", "P05.1", "Small for gestational age", "N"),
+        ("https://smt.esante.gouv.fr/terminologie-atc", "N02AE01", "buprénorphine", "N"),
+    ],
+)
+def test_recognising_a_system_does_not_show_what_its_names_hide(system, code, display, expected):
+    assert verdict(system, code, display, "urn:own,*,ICD-10\ntext,VIH,HIV") == expected
+
+
+def test_a_broad_translation_does_not_silence_the_name_of_a_precise_code():
+    code = '<value code="1" codeSystem="2.999.1.1" displayName="HIV neuropathy">'
+    translation = '<translation code="357.4" codeSystem="2.16.840.1.113883.6.103"/>'
+    assert judge(cda(f"{code}{translation}</value>"), [DEFAULT_CODES])[0] == {"HIV"}
+
+
+def test_a_hospitals_stem_labels_a_medicine_that_is_ordinary_as_shipped():
+    assert [verdict("urn:own", "1", "Diazepam 5 mg", rows) for rows in ("", "text,diazep*,PSY")] == ["N?", "PSY?"]
 
 
 def test_a_hospitals_rows_under_a_national_name_keep_their_effect_and_their_scope():
