@@ -23,7 +23,7 @@ import subprocess
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
@@ -285,15 +285,21 @@ def _content(path: Path) -> bytes:
     status = path.stat()
     if path.suffix != ".toml" or status.st_size < _LARGE_BYTES:
         return path.read_bytes()
-    return _unchanged_content(path, (status.st_ino, status.st_size, status.st_ctime_ns))
+    return _reader_of(path)((status.st_ino, status.st_size, status.st_ctime_ns))
 
 
 @lru_cache(maxsize=_DERIVED_KEPT)
-def _unchanged_content(path: Path, _stamp: tuple[int, ...]) -> bytes:
-    return path.read_bytes()
+def _reader_of(path: Path) -> Callable[[tuple[int, ...]], bytes]:
+    """Return a function that reads the file again only if it is given another time stamp."""
+    return lru_cache(maxsize=1)(lambda _stamp: path.read_bytes())
 
 
 @lru_cache(maxsize=_DERIVED_KEPT)
+def _parser_of(path: Path) -> Callable[[bytes], CodeTable]:
+    """Return a parser that keeps only the file's latest table, because each can take over 100 MiB."""
+    return lru_cache(maxsize=1)(partial(_derived_table, path.name))
+
+
 def _derived_table(name: str, data: bytes) -> CodeTable:
     text = text_of(data, name, _BYTES_MAX)
     return TableFile.parse(text, name).table(table_name(name, text))
@@ -301,7 +307,7 @@ def _derived_table(name: str, data: bytes) -> CodeTable:
 
 def _table(path: Path, data: bytes) -> CodeTable:
     if path.suffix.lower() == ".toml":
-        return _derived_table(path.name, data)
+        return _parser_of(path)(data)
     if path.suffix.lower() not in (".csv", ".json"):
         raise _not_a_table(path)
     text = text_of(data, str(path), _BYTES_MAX)

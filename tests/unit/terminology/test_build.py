@@ -1,5 +1,6 @@
 """`labels build` derives tables from releases, and a hospital's policy then labels bare codes and foreign names."""
 
+import weakref
 from zipfile import ZipFile
 
 import pytest
@@ -91,6 +92,13 @@ def test_a_built_table_neither_silences_a_text_nor_overrides_the_hospitals_rows(
     tables = LabellingPolicy.of_folder(tmp_path / "labels").tables
     assert [*labels_of(SNOMED, map(sctid, (1, 2, 5)), tables).values()] == ["N", "PSY", "R"]
     assert not of_text("depresión", tables)
+
+
+def test_a_built_table_is_parsed_once_and_freed_when_it_is_replaced(tmp_path, snomed):
+    first = weakref.ref(build(tmp_path, snomed[0])[0][0].ordinary[SNOMED])
+    assert LabellingPolicy.of_folder(tmp_path / "labels").tables[0].ordinary[SNOMED] is first()
+    build(tmp_path, *snomed)
+    assert first() is None
 
 
 def test_a_partial_or_damaged_release_is_refused_and_the_earlier_table_stays(tmp_path, snomed):
