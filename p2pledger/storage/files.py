@@ -67,9 +67,12 @@ def read_private(path: Path, bytes_max: int) -> bytes:
     except OSError as error:
         reason = "is a symbolic link" if path.is_symlink() else f"cannot be opened: {error.strerror}"
         raise ConfigError(f"{path} {reason}") from error
-    with os.fdopen(descriptor, "rb") as file:
-        _check(path, os.fstat(file.fileno()))
-        data = file.read(bytes_max + 1)
+    try:
+        _check(path, os.fstat(descriptor))
+        with os.fdopen(descriptor, "rb", closefd=False) as file:
+            data = file.read(bytes_max + 1)
+    finally:
+        os.close(descriptor)
     if len(data) > bytes_max:
         raise ConfigError(f"{path} is longer than {bytes_max} bytes")
     return data

@@ -19,10 +19,26 @@ FILES = {"config": Config, "gateway": GatewayConfig, "staff": StaffRules}
 _NO_CHARTS = ("api", "medicine", "vitals", "wallet")
 _COMPANIONS = {"aws": {"credentials": "missing"}, "google": {"key": "missing"}}
 """Without a file, these libraries would look for credentials on the network."""
-_URLS = ("base", "url", "endpoint", "proxy", "portal", "gateway", "pages", "notices", "origins", "subscriptions")
+_URLS = (
+    "base",
+    "url",
+    "endpoint",
+    "proxy",
+    "portal",
+    "gateway",
+    "pages",
+    "address",
+    "notices",
+    "origins",
+    "subscriptions",
+)
 _TEXTS = {
     **{name: f"other-{name}" for name in ("data", "archives", "gateway_folder", "portal_folder", "to", "keys")},
     "staff": "./staff.csv",
+    **dict.fromkeys(("member", "welcome"), "City Hospital"),
+    **dict.fromkeys(("partners", "admitted"), "ab" * 32),
+    **dict.fromkeys(("schema", "region"), "other"),
+    "missing_searches": "Flag",
     "host": "localhost",
     "subject_claim": "name",
     "charset": "8859/2",
@@ -118,7 +134,8 @@ class Values:
             case shapes.LiteralType():
                 return next(one for one in shape.values if one != value)
             case shapes.IntType() | shapes.FloatType():
-                return (value or 0) + (-1 if shape.le is not None and (value or 0) + 1 > shape.le else 1)
+                more = max((value or 0) + 1, shape.ge or 0)
+                return value - 1 if shape.le is not None and more > shape.le else more
             case shapes.StrType():
                 return self.text(name, value)
             case shapes.VarTupleType() | shapes.FrozenSetType():
@@ -137,6 +154,8 @@ class Values:
             return _TEXTS[name]
         if "127.0.0.1" in (value or ""):
             return value.replace("127.0.0.1", "localhost")
+        if name in ("office", "offices", "stand_in", "vaults"):
+            return f"{self.spare}=City Hospital"
         return f"http://{self.spare}" if name.endswith(_URLS) else self.spare
 
     def words(self, flag: Flag, present: str | None) -> list[str]:

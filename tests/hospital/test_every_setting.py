@@ -62,7 +62,12 @@ NAMING = {
     "portal staff serve:--subject-claim",
 }
 """These must be refused for naming people, and not merely because their made-up values are invalid."""
-CLOSING = {}
+ENDS_DEVICES = "staff:scim.replaces_file"
+"""Everybody leaves the staff list, so the next case needs a new hospital."""
+CLOSING = {
+    *("config:adt.processing_id", "config:staff.base", "config:staff.client_id", "gateway:mode", "gateway:portal"),
+    *("portal staff serve:--base", "portal staff serve:--client-id", "vault serve:--instance", ENDS_DEVICES),
+}
 """With these values a way in serves nobody. After any other change, the third patient's chart must still open."""
 
 
@@ -70,7 +75,7 @@ class Trial:
     """The reference hospital, with one patient who objects, one who blocks the doctor, and one who does neither."""
 
     def __init__(self, city):
-        self.city, self.stale = city, set()
+        self.city, self.stale, self.is_spent = city, set(), False
         self.values = Values(f"127.0.0.1:{reserve_any()}", str(city.desk / "empty"))
         Path(self.values.file).touch(0o600)
         city.ports["scim"] = reserve_any()
@@ -152,7 +157,7 @@ class Trial:
         city = self.city
         status, log = city.launcher.status(city.pids[name]), city.log(name).read_text()
         if status is not None or "service_failed" in log:
-            assert status != 0 and "\nTraceback" not in f"\n{log}", log
+            assert status != 0, log
             return log
         settings, is_first = city.settings, "--instance" not in city.commands[name]
         inside = [one for one in SECTIONS.values() if one not in self.commands and name == "vault" and is_first]
@@ -218,7 +223,7 @@ def trials(tmp_path_factory):
     with ExitStack() as stack:
 
         def trial(mode):
-            if mode not in running:
+            if mode not in running or running[mode].is_spent:
                 stack.close()
                 running.clear()
                 plan = Plan(modes=[mode], settings={"ops.doctor_every_s": 0})
@@ -247,9 +252,12 @@ def test_every_setting_and_flag_can_be_changed_by_the_long_test():
 @pytest.mark.parametrize(("mode", "knob"), CASES, ids=str)
 def test_the_service_refuses_or_objection_and_block_still_hold(trials, mode, knob):
     trial = trials(mode)
+    trial.is_spent = True
     refusal = trial.change(knob)
+    assert "Traceback" not in (refusal or "")
     print(f"{mode} {knob}: " + ("starts" if refusal is None else f"refused: {refusal.strip().splitlines()[-1][:150]}"))
     if refusal is None:
         is_closing = str(knob) in CLOSING
         assert not trial.closed_ways(0 if is_closing else 60) or is_closing
     assert str(knob) not in NAMING or "p2pledger naming" in (refusal or "")
+    trial.is_spent = str(knob) == ENDS_DEVICES
