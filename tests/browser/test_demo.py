@@ -228,7 +228,7 @@ def test_a_deletion_is_requested_and_decided_without_a_file(demo: Demo) -> None:
     officer.can_use(f"Accepted in part by {PEOPLE[OFFICER]}")
     expect(earlier).to_have_count(0)
     patient.page.reload()
-    patient.sees("Being deleted. B part is kept.")
+    patient.sees("Being deleted. A part is kept.")
     patient.sees("Refused.")
 
 

@@ -173,7 +173,6 @@ def test_a_recovery_code_is_announced_by_e_mail(hospital: Hospital, phone: Visit
     with running_mailbox("starttls", tmp_path) as mailbox, ExitStack() as running:
         Office(hospital.world, mailbox, running).start()
         finds(clerk, number)
-        clerk.type("type the number again", number)
         clerk.press("Issue a recovery code")
         assert "move your access to a new device" in mailbox.next().get_content()
 

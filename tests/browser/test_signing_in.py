@@ -49,7 +49,6 @@ def signs_in(patient: Visitor) -> None:
 
 def shows_code(clerk: Visitor, number: str) -> None:
     finds(clerk, number)
-    clerk.type("type the number again", number)
     clerk.press("Show the code")
 
 

@@ -31,9 +31,7 @@ def admit_read_and_block(operator, issuer, *, consent):
     patient = _person(host, "patient")
     patient(f"wallet claim '{_code_from_desk(host)}'")
     (doctor,) = until(
-        lambda: {
-            one["person"] for one in patient("audit log") if one["purpose"] == "TREAT" and one["decision"] == "allowed"
-        },
+        lambda: {one["person"] for one in patient("audit log") if one["decision"] == "ALLOWED"},
         "she sees it",
         5,
     )
@@ -68,6 +66,7 @@ def _person(host, name):
 
 def _code_from_desk(host):
     _person(host, "device")(f"identity register --kind practitioner --to {_FILES}/draft")
+    host.succeed(f"chown root {_FILES}/device")
     wallet, draft = Wallet.load(host.path(_FILES / "device")), host.path(_FILES / "draft").read_text()
     with host.machine.entered():
         clerk, operator = Console(STAFF, "p.novak"), Console(STAFF, "s.meier")

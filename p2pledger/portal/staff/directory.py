@@ -27,6 +27,8 @@ from p2pledger.vault.privacy_wire import NAME_CHARACTERS_MAX, NAMES_AT_ONCE, Kee
 from p2pledger.vault.wire import Done
 from p2pledger.wallet.keyring import OrganisationWallet
 
+_NEW_READERS_EVERY_S = 2.0
+
 log = structlog.get_logger()
 
 
@@ -50,15 +52,24 @@ class NamePublisher:
         self._sent = defaultdict[VaultAddress, set[StaffName]](set)
 
     async def publish_always(self, devices: StaffDevices) -> None:
-        """Publish whenever a device changes, and once a minute for the staff list and for vaults that were down."""
+        """Publish for each new device or reader, and once a minute for the staff list and for vaults that were down."""
         while True:
-            changed = devices.changed
+            changed, readers = devices.changed, await self._count_readers()
             try:
                 await self.publish()
             except P2PLedgerError as error:
                 log.warning("names_not_published", reason=str(error))
             with trio.move_on_after(staff.CHECK_EVERY_S):
-                await changed.wait()
+                while not changed.is_set() and await self._count_readers() == readers:
+                    with trio.move_on_after(_NEW_READERS_EVERY_S):
+                        await changed.wait()
+
+    async def _count_readers(self) -> int | None:
+        """Count the gateways' readers. Each has a further id there, which a patient's log must name too."""
+        try:
+            return await trio.to_thread.run_sync(self._employer.tables.count, staff.TABLE)
+        except P2PLedgerError:  # `publish` reports it.
+            return None
 
     async def publish(self) -> None:
         """Store the names for the organisation's own vault service, and send them to the others."""
