@@ -53,6 +53,7 @@ FAULTS = {
     "ErasureOverdue": Fault({"p2pledger_erasure_overdue": (0, 1)}),
     "ErasureUncertified": Fault({"p2pledger_erasure_uncertified": (0, 1)}, steps=8 * 24, step="1h"),
     "VaultDown": Fault({'up{job="p2pledger-vault"}': (1, 0)}),
+    "DoctorFinding": Fault({'p2pledger_doctor_findings{check="adt"}': (0, 1)}),
     "EnrolmentHeld": Fault({"p2pledger_vault_enrolment_held": (0, 1)}),
     "VaultAuditFailed": Fault({"p2pledger_vault_audit_failed_holders": (0, 1)}),
     "VaultNotAudited": Fault({"p2pledger_vault_audit_timestamp_seconds": (1, 0)}, steps=4 * 24, step="1h"),

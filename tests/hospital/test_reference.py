@@ -14,6 +14,7 @@ from p2pledger.demo.reference import charts, patients
 from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan, open_region
 from p2pledger.demo.staff import CLERK, NURSE, OPERATOR
+from tests.alerts import shows
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(1_800)]
 with_pages = pytest.mark.extended("reference")
@@ -73,8 +74,12 @@ def failed_checks(city):
     return {check for check, count in city.attempt("doctor").json["checks"].items() if count}
 
 
+def vault_metrics(city):
+    return city.http.get(f"{city.url('vault ops')}/metrics").text
+
+
 def alerting_checks(city):
-    metrics = city.http.get(f"{city.url('vault ops')}/metrics").text
+    metrics = vault_metrics(city)
     return set(re.findall(r'^p2pledger_doctor_findings{check="(\w+)"} [1-9]', metrics, re.MULTILINE))
 
 
@@ -105,6 +110,7 @@ def test_a_service_that_cannot_start_leaves_the_charts_open_and_reaches_metric_a
         until(lambda: city.results("4711") == ["4711-result-0-0"], "the gateway has reconnected", 1)
         assert "ADT receiver cannot run: cannot listen" in str(city.console(OPERATOR)("doctor")["findings"])
         until(lambda: "adt" in alerting_checks(city), "the metric has the finding", 1)
+        assert shows(vault_metrics(city), "DoctorFinding")
     until(lambda: not alerting_checks(city), "the receiver has started by itself", 1)
     city.keep(charts.plain("4712"))
 

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from p2pledger.custodian.daemon import VaultMetrics
+from p2pledger.hospital.findings import FindingsMetric
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.config import Config, load_config
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
@@ -23,7 +24,8 @@ def test_the_annotated_file_shows_every_setting_with_its_default():
     """Loading it is loading nothing; leaving a setting out of it fails here."""
     path = CONFIGS / "consortium" / "config.toml"
     assert load_config(path, {}) == Config()
-    assert tomllib.loads(path.read_text()) == msgspec.to_builtins(Config())
+    text = re.sub(r"(?m)^## # (\w+) = .*", r'\1 = "not set"', path.read_text()).replace("\n## ", "\n")
+    assert tomllib.loads(text) == json.loads(msgspec.json.encode(Config()).replace(b":null", b':"not set"'))
 
 
 def test_pages_give_settings_with_their_defaults():
@@ -43,7 +45,7 @@ def test_dashboards_and_alerts_use_metrics_that_exist(name, tmp_path):
     vault = VaultMetrics(ClientCounters(), lambda: 0)
     families = (*make_metrics().registry.collect(), *vault.collect())
     exported = {sample.name for family in families for sample in family.samples}
-    exported |= {"p2pledger_node_info"}
+    exported |= {"p2pledger_node_info", *(family.name for family in FindingsMetric().collect())}
     text = (CONFIGS / name).read_text()
     used = set(re.findall(r"\bp2pledger_\w+", text))
     assert used
