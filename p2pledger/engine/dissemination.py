@@ -390,23 +390,27 @@ class Dissemination:
         self._drop_dead()
 
     def _note_overtaken(self, ordered: list[PooledBatch]) -> None:
-        """Record which waiting batches arrived before all those that have just been ordered (P24).
+        """Record which waiting batches arrived before one that has just been ordered without a right to overtake (P24).
 
-        Urgent batches overtake, but a correct primary also puts its oldest batch into every block. Nodes receive
-        batches in slightly different orders, so the time that a batch has spent in a backlog until now does not count.
+        Urgent batches have that right, except the block's oldest: a correct primary works off some backlog in every
+        block. Nodes receive batches in slightly different orders, so time spent in a backlog until now does not count.
         """
-        earliest = min((pooled.held_since_ms for pooled in ordered), default=0)
-        queued_ms = self.waited_ms if self._has_backlog() else 0
+        if not ordered:
+            return
+        oldest, *others = sorted(ordered, key=lambda pooled: pooled.held_since_ms)
+        ordinary = (one for one in reversed(others) if not self.priority.is_urgent(one, self._timers.now.wall_ms))
+        latest_ms = next(ordinary, oldest).held_since_ms
+        queued_ms = self.ordered_ms - latest_ms if self._has_backlog() else 0
         self._overtaken = {key: since_ms for key, since_ms in self._overtaken.items() if key in self.pool}
         for pooled in self.pool.batches.values():
-            if pooled.held_since_ms >= earliest:
+            if pooled.held_since_ms >= latest_ms:
                 break
             self._overtaken.setdefault(pooled.id, pooled.held_since_ms + queued_ms)
 
     def oldest_neglected_ms(self) -> int | None:
         """Return since when the primary has neglected a batch, or None if no batch is waiting (P24).
 
-        A batch is neglected if a block had only later ones, or while nothing is ordered at all. A backlog that is
+        A batch is neglected if a later one has overtaken it, or while nothing is ordered at all. A backlog that is
         processed in order is not the primary's fault.
         """
         overtaken = [pooled for key in self._overtaken if (pooled := self.pool.get(key)) is not None]

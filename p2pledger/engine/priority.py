@@ -45,6 +45,10 @@ class Priority:
         window = self._window_of(body.sender)
         return urgency if window is not None and body.nonce <= window.highest + WINDOW else None
 
+    def is_urgent(self, pooled: PooledBatch, wall_ms: int) -> bool:
+        """Tell whether a batch has only urgent transactions, whatever they depend on."""
+        return all(self.urgency(one, wall_ms) is not None for one in pooled.transactions)
+
     def _window_of(self, account: AccountKey) -> UsedNumbers | None:
         state = self._executor.state
         sender = validator_set.sender_of(account, state)

@@ -121,3 +121,16 @@ def test_a_batch_that_is_passed_over_costs_the_primary_its_view(world: World) ->
     assert engine._watch.complaint() == on.PrimaryUnfair(View(0))
     engine.pool.halve(passed.batch.origin)
     assert engine._batches.oldest_neglected_ms() == 9_000  # P23: nobody complains for who sends junk
+
+
+def test_an_old_batch_in_each_block_does_not_excuse_passing_another_over(world: World) -> None:
+    """P24: otherwise a primary could save up a thousand batches of its own, and censor a node for as many blocks."""
+    engine = engine_of(world, (primary_of(world) + 1) % world.n)
+    saved_up, passed, later = pooled(2, 1), pooled(0, 1), pooled(1, 1)
+    for batch, since_ms in ((saved_up, 200), (passed, 300), (later, 400)):
+        batch.held_since_ms = since_ms
+        engine.pool.add(batch)
+    engine._timers.now = Now(9_000, WALL_START_MS + 9_000)
+    block = msgspec.structs.replace(engine.executor.last, batches=(later.id, saved_up.id))
+    engine._batches.ordered(block, [(one.batch, one.transactions) for one in (later, saved_up)])
+    assert engine._watch.complaint() == on.PrimaryUnfair(View(0))

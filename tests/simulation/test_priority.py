@@ -11,6 +11,7 @@ from p2pledger.chain.transaction import parse
 from p2pledger.demo.population import PlannedTransaction
 from p2pledger.engine.overload import OverloadAllowance
 from p2pledger.engine.priority import Priority
+from p2pledger.engine.proposals import OriginWindows, Selection
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height
 from tests.simulation import urgent_stories as stories
@@ -119,6 +120,31 @@ def test_a_primary_that_ignores_one_nodes_batches_under_overload_is_replaced(mon
     chain.fill()
     monkeypatch.setattr(primary.engine._batches, "_has_room", lambda origin: origin != victim.id)
     chain.run(25_000)
+    assert {one.engine.replica.view for one in chain.cluster.nodes} == {1}
+
+
+@pytest.mark.long
+def test_a_primary_cannot_hide_its_censorship_behind_old_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It saves up 300 batches of its own, and puts one into each block, beside the new ones of all nodes but one."""
+    chain = OverloadedChain(Overload(), 1)
+    primary, victim, *_ = sorted(chain.cluster.nodes, key=lambda one: not one.engine.replica.is_primary)
+    batches = primary.engine._batches
+    for planned in chain.people.plan("consents", 300, 0.0):
+        list(batches._seal([parse(planned.data)]))
+    for node in chain.cluster.nodes:
+        for pooled in batches.pool.batches.values() if node is not primary else ():
+            node.engine.pool.add(replace(pooled, is_own=False))
+
+    def censor(windows: OriginWindows) -> Selection:
+        waiting = [one for one in batches.pool.batches.values() if windows.admits(one.batch)]
+        others = [one for one in waiting if one.batch.origin not in (primary.id, victim.id)]
+        chosen = [one for one in waiting if one.is_own][:1] + others if others else []
+        return Selection(chosen, sum(len(one.transactions) for one in chosen))
+
+    monkeypatch.setattr(primary.engine._proposing, "_select_urgent_first", censor)
+    for number, planned in enumerate(chain.people.plan("minimal", 60, 0.0)):
+        chain.load.send_now(replace(planned, session=number % 4))
+        chain.run(100)
     assert {one.engine.replica.view for one in chain.cluster.nodes} == {1}
 
 
