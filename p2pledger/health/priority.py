@@ -22,8 +22,8 @@ from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.restrictions import NamedReader, PermissionGrant, Restrict
 from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.paper import PaperConsent, PaperWithdraw
-from p2pledger.health.enrolment.status import status_of
-from p2pledger.health.identity import directory
+from p2pledger.health.enrolment.status import is_duplicate_of, status_of
+from p2pledger.health.identity import credentials, directory
 from p2pledger.health.policies.conditions import ConsentGrantIf, conditions_of
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
@@ -130,6 +130,8 @@ class _Dependencies:
 
     def add(self, operation: Record) -> None:
         """Add the dependencies of one of the transaction's operations."""
+        if isinstance(operation, PaperConsent | PaperWithdraw):
+            self._clerk(operation.clerk)
         match operation:
             case AccessRequest():
                 self._emergency(operation)
@@ -160,6 +162,9 @@ class _Dependencies:
 
     def _person(self, did: bytes) -> None:
         self._need(did, directory.identity_of(did, self.state))
+
+    def _clerk(self, did: bytes) -> None:
+        self._need(did, any(one.is_valid(self.time_ms) for one in credentials.credentials_of(did, self.state)))
 
     def _reader(self, reader: NamedReader | ReaderBlock) -> None:
         self.subjects.add(reader.handle)
@@ -197,7 +202,10 @@ class _Dependencies:
         self._need(consent_id, consent)
         if consent is None:
             return
-        self._choice_for(consent.terms.pid)
+        if is_duplicate_of(consent.terms.pid, self.body.sender, self.state):  # She needs no appointment for that.
+            self._person(consent.terms.pid)
+        else:
+            self._choice_for(consent.terms.pid)
         if not denials.is_simple(consent.terms) or consent.terms.btg != "policy":
             self._all_consents(consent.terms.pid)  # A restriction is not lifted before its replacement is in force.
 
