@@ -28,10 +28,14 @@ def describe() -> str:
 
 
 def uses_native_code() -> bool:
-    """Tell whether the Rust extension is installed, switched on, and has passed its self-test."""
-    from p2pledger.primitives import signatures
+    """Tell whether the Rust extension is installed, switched on, and has passed its self-tests.
 
-    return signatures.is_native()
+    One that was built for an earlier release still checks signatures, but lacks the write buffer.
+    """
+    from p2pledger.primitives import signatures
+    from p2pledger.storage.buffer_choice import fastest_buffer, native_buffer
+
+    return signatures.is_native() and fastest_buffer() is native_buffer
 
 
 def _ask_git(checkout: Path) -> str:

@@ -18,6 +18,7 @@ from p2pledger.storage import buffer_choice, state_log, state_store, write_buffe
 from p2pledger.storage.buffers import STATE_ROW, StoredTable
 from p2pledger.storage.python_buffer import PythonBuffer
 from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore
+from p2pledger.version import uses_native_code
 from tests.interfaces.chains import CHAIN
 from tests.unit.storage.both_buffers import BUFFERS, use_buffer
 from tests.unit.storage.state_writer import KEYS, ROOM, Tables, history
@@ -124,6 +125,13 @@ def test_the_extension_is_used_only_if_it_passes_the_self_test(monkeypatch) -> N
     assert choose() is (BUFFERS.get("native", PythonBuffer) if USES_NATIVE else PythonBuffer)
     monkeypatch.setattr(buffer_choice, "native_buffer", Forgetful)
     assert choose() is PythonBuffer
+
+
+def test_an_extension_without_the_buffer_is_not_reported_as_in_use(monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "p2pledger_native", object())
+    monkeypatch.setattr(buffer_choice, "fastest_buffer", buffer_choice.fastest_buffer.__wrapped__)
+    assert buffer_choice.fastest_buffer() is PythonBuffer
+    assert not uses_native_code()
 
 
 @pytest.mark.slow
