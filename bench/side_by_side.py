@@ -30,7 +30,8 @@ from bench.summary import PointResult
 from bench.validators import Validators
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
-REST_S = 2.0
+REST_S, REST_SAMPLES = 1.0, 3
+"""The quietest sample is the cost of resting. The others may include the last load's flush."""
 SIDES = ("before", "after")
 FIGURES = {"cpu_us": "CPU µs/tx", "net_cpu_us": "CPU µs/tx above rest", "peak_mib": "peak RSS MiB"}
 
@@ -103,6 +104,13 @@ class MixedValidators(Validators):
     def _clocks(self) -> tuple[float, list[float]]:
         return time.monotonic(), [exact_cpu_s([pid]) for pid in self._pids()]
 
+    async def _rest(self) -> float:
+        """Return the share of a core that an average validator uses during a pause."""
+        began, before = self._clocks()
+        await trio.sleep(REST_S)
+        ended, after = self._clocks()
+        return (fmean(after) - fmean(before)) / (ended - began)
+
     async def run_load(
         self,
         shares: Shares,
@@ -110,10 +118,9 @@ class MixedValidators(Validators):
         meanwhile: Sequence[Callable[[float], Awaitable[None]]] = (),
     ) -> LoadResult:
         """Measure the cost of resting, and then run the load."""
-        self._primary, (at, used) = await self.primary(), self._clocks()
-        await trio.sleep(REST_S)
+        self._primary = await self.primary()
+        self._resting_cores = min([await self._rest() for _ in range(REST_SAMPLES)])
         self._began = self._clocks()
-        self._resting_cores = (fmean(self._began[1]) - fmean(used)) / (self._began[0] - at)
         return await super().run_load(shares, progress, meanwhile)
 
     async def costs(self, result: PointResult, turn: int) -> list[Cost]:
