@@ -30,6 +30,7 @@ def test_icd_10_and_atc_are_known_under_their_national_names():
         urn:oid:1.2.276.0.76.5.409 1.2.246.537.6.1.1999
         urn:oid:1.2.752.116.1.1.1.1.3 http://terminology.hl7.org/CodeSystem/icd10CM https://www.icd10.se/
         https://kostat.or.kr/CodeSystem/kcd-8 https://pcs.city.example/icd-10
+        https://icd.who.int/browse10/2019/en urn:oid:1.2.643.5.1.13.13.11.1489 МКБ-10
     """
     atc = (
         "http://fhir.de/CodeSystem/bfarm/atc https://fhir.ee/CodeSystem/atc-ee urn:oid:1.2.276.0.76.5.1 urn:oid:1.2.3.4"
