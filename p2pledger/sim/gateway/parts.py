@@ -87,6 +87,10 @@ class Directory(NamedTuple):
     organisation: bytes
     staff: Collection[str]
 
+    async def key_names(self, issuer: str, subject: str) -> tuple[str, str]:
+        """Return the account's own names, because nobody is renamed here."""
+        return issuer, subject
+
     async def member(self, caller: Bearer) -> Practitioner:
         if caller.subject not in self.staff:
             raise RequestError(NOT_ENROLLED)
