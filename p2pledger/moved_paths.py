@@ -672,6 +672,13 @@ MODULES: dict[str, tuple[str, ...]] = {
     # Paths of release 0.4.0
     "gateway.people.role_limits": ("custodian.role_limits",),
     "http.auth.role_limits": ("custodian.role_limits",),
+    "cli.services.signals": (),
+    "fhir.built_tables": (),
+    "fhir.built_tables.brands": ("fhir.deprecated_tables",),
+    "fhir.built_tables.common_codes": ("fhir.deprecated_tables",),
+    "fhir.built_tables.medicines": ("fhir.deprecated_tables",),
+    "fhir.built_tables.ndc": ("fhir.deprecated_tables",),
+    "fhir.default_terms": ("fhir.deprecated_tables",),
 }
 """For each old module or package, the modules that define its names now, the likeliest first."""
 
