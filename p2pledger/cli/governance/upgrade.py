@@ -14,7 +14,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue
-from p2pledger.cli.governance.proposals import propose
+from p2pledger.cli.governance.proposals import fetch_membership, open_proposals, propose
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.crypto import SigningKey
 
 NOTHING_NEWER = "this program has no newer protocol version for the chain to adopt"
+ONLY_FROM_FIRST = "this is only for leaving protocol version 1; see 'p2pledger chain upgrade status'"
 
 
 @click.group(cls=CommandGroup)
@@ -42,7 +43,7 @@ def upgrade() -> None:
 @upgrade.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """Show which nodes are ready to leave protocol version 1, and what to do next.
+    """Show what the chain's next protocol version waits for.
 
     \b
     Example:
@@ -54,7 +55,7 @@ def status(connection: Connection) -> None:
 
     rules = next_rules(connection)
     if rules is None:
-        say(NOTHING_NEWER)
+        say(_next_step(connection))
         return
     found, seen = fetch_validator_status(connection)
     has_begun = found.epoch > 0
@@ -68,6 +69,7 @@ def status(connection: Connection) -> None:
         session.show({"rules": rules, "has_begun": has_begun, "ready": ready, "needed": found.q, "members": rows})
     if has_begun:
         say(f"the chain has adopted protocol version {rules}; {ready} of {found.n} nodes follow it")
+        say(_next_step(connection))
     elif ready < found.q:
         say(
             f"{ready} of {found.n} nodes are ready for protocol version {rules}; at least {found.q} are needed, and "
@@ -78,6 +80,32 @@ def status(connection: Connection) -> None:
             f"{ready} of {found.n} nodes are ready for protocol version {rules}. Next: one member runs 'p2pledger "
             "chain upgrade adopt'"
         )
+
+
+def _next_step(connection: Connection) -> str:
+    """Say what an upgrade by proposal waits for. Only a member can see the proposals."""
+    from p2pledger.chain.block import PROTOCOL_VERSION
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.execution.proposals import RulesChange
+
+    async def work(ledger: "LedgerClient") -> int:
+        await ledger.update_epochs()
+        return ledger.epochs.charters.newest.rules
+
+    present = connection.ask(connection.anybody(), work)
+    if present >= PROTOCOL_VERSION:
+        return NOTHING_NEWER
+    has = f"the chain has protocol version {present}"
+    try:
+        found = fetch_membership(connection)
+    except (ConfigError, InvalidInput):
+        return f"{has}, and its members can adopt version {present + 1}; they see how far that is in 'proposal list'"
+    if found.following is not None and found.following.rules > present:
+        return f"{has}; version {found.following.rules} begins at height {found.following.first}"
+    upgrades = {one.number for one in found.open if isinstance(one.change, RulesChange)}
+    for row in (one for one in open_proposals(found, now_ms()) if one["number"] in upgrades):
+        return f"{has}; proposal {row['number']} for version {present + 1} waits for {row['waits for']}"
+    return f"{has}. To adopt version {present + 1}, one member runs 'p2pledger chain upgrade propose'"
 
 
 @upgrade.command("promise")
@@ -160,7 +188,7 @@ def _require_next_version(connection: Connection) -> int:
     """Return the next protocol version. Raise Unavailable if there is none."""
     number = next_rules(connection)
     if number is None:
-        raise Unavailable(NOTHING_NEWER)
+        raise Unavailable(ONLY_FROM_FIRST)
     return number
 
 
