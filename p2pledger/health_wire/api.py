@@ -16,6 +16,7 @@ from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health_wire.bulk_read_api import AffairsQuery, ValuesReply
 from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply, TrialReply, TryCall
+from p2pledger.health_wire.copy_api import FollowRows, RowChanges
 from p2pledger.health_wire.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.health_wire.feed_api import FeedReply, Subscribe
 from p2pledger.health_wire.held_lines_api import LineAnswer, LineQuery
@@ -221,6 +222,7 @@ Query: TypeAlias = (
     | TraceCommits
     | JudgeQuery
     | LeaseQuery
+    | FollowRows
     | LineQuery
     | MedicineQuery
     | CountShares
@@ -377,6 +379,7 @@ Reply: TypeAlias = (
     | JudgeReply
     | LeasesChanged
     | LeasesReply
+    | RowChanges
     | LineAnswer
     | DepositReply
     | ErasuresReply

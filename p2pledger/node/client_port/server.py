@@ -25,6 +25,7 @@ from p2pledger.health_wire import (
     patient_api,
     share_api,
 )
+from p2pledger.health_wire.copy_api import FollowRows
 from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.clients import Session
 from p2pledger.network.trace_api import TraceCommits, TraceReply
@@ -40,12 +41,14 @@ from p2pledger.node.client_port.merged_consents import bare_consents, consent_st
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.node.client_port.released_clients import ReleasedClients
 from p2pledger.node.client_port.released_subscribers import ReleasedSubscribers
+from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Millis
 from p2pledger.state import tree
+from p2pledger.state.view import Writes
 
 
 @dataclass
@@ -56,6 +59,7 @@ class Server(LedgerServer):
     depositing: DepositHandler
     feed: Feed = field(init=False)
     leases: LeaseWatch = field(init=False)
+    rows: RowFeed = field(init=False)
     affairs: BulkReadHandler = field(init=False)
     trials: CallTrialHandler = field(init=False)
     released: ReleasedClients = field(init=False)
@@ -89,7 +93,16 @@ class Server(LedgerServer):
             self._is_cut_off,
             self._wait_for_new_epoch,
         )
-        self.engine.executor.on_written = self.leases.note
+        executor, chain = self.engine.executor, self.engine.executor.last.chain
+        self.rows = RowFeed(executor, receipts.next_block, self._is_current, self._time_of, self._now_ms, chain)
+        executor.on_written = self._on_written
+
+    def _on_written(self, height: Height, writes: Writes) -> None:
+        self.leases.note(height, writes)
+        self.rows.note(height, writes)
+
+    def _is_current(self) -> bool:
+        return self._is_fresh() and not self._is_cut_off()
 
     def _is_fresh(self) -> bool:
         return self.releasing.is_fresh()
@@ -108,6 +121,8 @@ class Server(LedgerServer):
         return any(one.kind == ProblemKind.QUORUM_MISSING for one in self.reports.own.watch.troubles)
 
     def _time_of(self, height: Height) -> Millis | None:
+        if height == self.engine.executor.executed:
+            return self.engine.executor.last.time_ms
         record = self.ledger.block(height)
         return None if record is None else record.header.time_ms
 
@@ -183,6 +198,8 @@ class Server(LedgerServer):
                 return self.releasing.judge_access(request)
             case lease_api.WatchLeases() | lease_api.GetLeases():
                 return await self.leases.answer(session.account, request)
+            case FollowRows():
+                return await self.rows.answer(session.account, request)
             case dry_run_api.Foresee():
                 return await self._foresee(session, request)
             case dry_run_api.CheckPolicies():
