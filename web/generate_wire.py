@@ -134,6 +134,7 @@ ENCODERS = {
     ),
     "requests": (
         "health.consent.restrictions:Restrict PermissionGrant DefaultRestore",
+        "health.records.integrity:IntegrityAlert",
         "health.identity.guardian_state:GuardianSet RecoveryStart Freeze Unfreeze",
         "health.records.erasure:EraseRequest",
         "vault.discovery_wire:KeepEmergencyNote",

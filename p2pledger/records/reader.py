@@ -10,12 +10,14 @@
 
 import secrets
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
 import trio
+from cachetools import LRUCache
 
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
@@ -28,7 +30,7 @@ from p2pledger.health.records.commitments import SALT_BYTES, RecordProof, Record
 from p2pledger.health_wire.api import SharesReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import BoxKey, sha256
-from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, ProofError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.integrity import alert
@@ -117,7 +119,8 @@ class ReadResult:
 class RecordMismatch(Rejected):
     """The error for a record that does not match its commitment (E_COMMIT_MISMATCH).
 
-    Pass it to `tell` to submit an integrity alert.
+    `read_records` reports it on the chain, so that the patient hears of it whatever the custodian says. If that has
+    failed, `is_reported` is False, and `tell` tries again.
     """
 
     def __init__(self, ref: RecordRef, expected: bytes, found: bytes, what: str) -> None:
@@ -126,6 +129,11 @@ class RecordMismatch(Rejected):
             f"record {ref}: {what} has hash {found.hex()}, but the commitment is {expected.hex()}",
         )
         self.ref, self.expected, self.found = ref, expected, found
+        self.is_reported = False
+
+
+_reported = LRUCache[object, bool](1_024)
+"""The alerts that are on the chain. Each duplicate would count against its reader's quota of refusals."""
 
 
 async def tell(ledger: LedgerClient, ticket: Ticket, changed: RecordMismatch) -> None:
@@ -133,11 +141,14 @@ async def tell(ledger: LedgerClient, ticket: Ticket, changed: RecordMismatch) ->
 
     A duplicate alert is not an error. Raises the other errors of `LedgerClient.submit`.
     """
+    report = ledger.founding.chain, ledger.account, ticket.access_id, changed.ref
     try:
-        await ledger.submit(alert(changed.ref, changed.expected, changed.found, ticket.access_id))
+        if report not in _reported:
+            await ledger.submit(alert(changed.ref, changed.expected, changed.found, ticket.access_id))
     except (Refused, Rejected) as error:
         if error.code is not Code.E_DUP:
             raise
+    _reported[report] = changed.is_reported = True
 
 
 # Requesting access
@@ -221,7 +232,22 @@ async def read_records(
     Raises RecordMismatch if a record does not match its commitment, Rejected if more than f validators refuse with the
     same code, Unavailable (with each validator's reason) if fewer than t send valid shares, and the source's errors.
     """
-    refs = tuple(ticket.scope if wanted is None else wanted)
+    try:
+        return await _read(ledger, source, ticket, tuple(ticket.scope if wanted is None else wanted), progress, choice)
+    except RecordMismatch as mismatch:
+        with suppress(P2PLedgerError, trio.TooSlowError):  # The reader must hear of the mismatch in any case.
+            await tell(ledger, ticket, mismatch)
+        raise
+
+
+async def _read(
+    ledger: LedgerClient,
+    source: Source,
+    ticket: Ticket,
+    refs: Sequence[RecordRef],
+    progress: Progress,
+    choice: HolderChoice | None,
+) -> ReadResult:
     opened: list[OpenedRecord] = []
     blamed: dict[ValidatorFailure, None] = {}
     for start in range(0, len(refs), limits.RELEASE_RECORDS_MAX):
@@ -246,24 +272,35 @@ async def read_unerased(
 
     Raises like `read_records`, with E_ERASED only if every record is erased.
     """
-    opened, erased, blamed = list[OpenedRecord](), list[RecordRef](), dict[ValidatorFailure, None]()
+    result, refused = await read_unrefused(ledger, source, ticket, {Code.E_ERASED}, progress)
+    return result, [*refused]
+
+
+async def read_unrefused(
+    ledger: LedgerClient, source: Source, ticket: Ticket, codes: Collection[Code], progress: Progress = silent
+) -> tuple[ReadResult, dict[RecordRef, Code]]:
+    """Read an access's whole scope except for the records that are refused with one of these codes. Return those too.
+
+    Raises like `read_records`, with one of these codes only if every record is refused.
+    """
+    opened, refused, blamed = list[OpenedRecord](), dict[RecordRef, Code](), dict[ValidatorFailure, None]()
     parts = [ticket.scope]
     while parts:
         part = parts.pop()
-        report = partial(_report_part, progress, len(opened) + len(erased), len(ticket.scope))
+        report = partial(_report_part, progress, len(opened) + len(refused), len(ticket.scope))
         try:
             result = await read_records(ledger, source, ticket, part, report)
         except Rejected as error:
-            if error.code is not Code.E_ERASED or len(erased) + 1 == len(ticket.scope):
+            if error.code not in codes or len(refused) + 1 == len(ticket.scope):
                 raise
             if len(part) == 1:
-                erased += part
+                refused[part[0]] = error.code
             else:  # A refusal does not say which records it is about.
                 parts += part[len(part) // 2 :], part[: len(part) // 2]
         else:
             opened += result.records
             blamed |= dict.fromkeys(result.blamed)
-    return ReadResult(tuple(opened), tuple(blamed)), erased
+    return ReadResult(tuple(opened), tuple(blamed)), refused
 
 
 def _report_part(progress: Progress, before: int, total: int, done: int, _: int) -> None:

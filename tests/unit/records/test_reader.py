@@ -228,7 +228,7 @@ async def test_a_changed_byte_is_found(ward: Ward, allergies: ChartIndex, part: 
         ticket = await ward.allowed(ledger, allergies)
         with pytest.raises(RecordMismatch, match="E_COMMIT_MISMATCH") as failed:
             await read_records(ledger, Spoiled(ward.vault), ticket)
-        await tell(ledger, ticket, failed.value)
+        assert failed.value.is_reported
         await tell(ledger, ticket, failed.value)
     asked += [holder.asked for holder in holders]
     assert failed.value.ref == allergies.refs[0]

@@ -1,6 +1,6 @@
 /** From sealed records to their bytes, with the validators' shares (p2pledger/records/reader.py). */
 
-import { type Bytes, demand, equal, fail, u64 } from '../core/bytes'
+import { type Bytes, equal, fail, u64 } from '../core/bytes'
 import { pack } from '../core/codec'
 import { Unavailable } from '../core/errors'
 import { type Persona } from '../core/keyring'
@@ -8,6 +8,7 @@ import { type JointKey, openCapsule, openObject, readJointKey } from '../core/op
 import { commit } from '../core/operations'
 import { type OwnRecord } from '../core/records'
 import { type Row, bytes, number, row, text } from '../core/rows'
+import { encodeIntegrityAlert } from '../core/wire/requests'
 import { type Ledger } from '../ledger'
 import type { Access } from './reading'
 
@@ -48,16 +49,22 @@ export async function sharesOf(ledger: Ledger, reader: Persona, access: Access, 
   }
 }
 
-async function opened(chain: Bytes, access: Access, record: Row, key: JointKey, shares: Map<number, Bytes>): Promise<OwnRecord> {
+async function opened(ledger: Ledger, reader: Persona, access: Access, record: Row, key: JointKey, shares: Map<number, Bytes>): Promise<OwnRecord> {
   const [ref, object, capsule, epoch, proof, salt, mediaType] = record
   const [batch, index] = row(ref)
   const [, commitment, , , , month] = row(row(proof)[0])
-  const label = ['record', chain, access.custodian, access.pid, batch!, index!, epoch!]
+  const label = ['record', ledger.chain, access.custodian, access.pid, batch!, index!, epoch!]
   const context = [access.id, access.key]
   const { contentKey } = openCapsule(key, bytes(capsule), label, context, access.secret, shares)
   const bound = pack(['p2pl/record/1', ref!, access.pid, access.custodian])
-  const data = (await openObject(bytes(object), bound, () => contentKey)) ?? fail('a record that does not open')
-  demand(equal(commit(bytes(salt), text(mediaType), data), bytes(commitment)), 'a record that was changed')
+  const data = await openObject(bytes(object), bound, () => contentKey).catch(() => null)
+  const found = data ? commit(bytes(salt), text(mediaType), data) : new Uint8Array(32)
+  if (!data || !equal(found, bytes(commitment))) {
+    // The patient must hear of it whatever the custodian says, and the reader even if the report fails.
+    const alert = encodeIntegrityAlert({ batchId: bytes(batch), index: number(index), accessId: access.id, expected: bytes(commitment), found })
+    await ledger.submitAll(reader, [alert]).catch(() => null)
+    return fail(data ? 'a record that was changed' : 'a record that does not open')
+  }
   return { batch: bytes(batch), index: number(index), mediaType: text(mediaType), data, month: number(month) }
 }
 
@@ -73,7 +80,7 @@ export async function* openRecords(ledger: Ledger, reader: Persona, access: Acce
       const shares = [...released.shares]
       key = released.key
       for (const [place, record] of records.entries()) {
-        yield opened(ledger.chain, access, record, key, new Map(shares.map(([holder, some]) => [holder, some[place]!])))
+        yield opened(ledger, reader, access, record, key, new Map(shares.map(([holder, some]) => [holder, some[place]!])))
         await pause(0) // the screen stays alive
       }
     }

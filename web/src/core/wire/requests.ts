@@ -31,6 +31,15 @@ export const encodeDefaultRestore = (fields: {
   capacity: 'guardian' | 'patient' | 'proxy'
 }): Value[] => [27, fields.consentId, fields.capacity]
 
+/** `p2pledger.health.records.integrity.IntegrityAlert` */
+export const encodeIntegrityAlert = (fields: {
+  batchId: Bytes
+  index: number
+  accessId: Bytes | null
+  expected: Bytes
+  found: Bytes
+}): Value[] => [36, fields.batchId, fields.index, fields.accessId, fields.expected, fields.found]
+
 /** `p2pledger.health.identity.guardian_state.GuardianSet` */
 export const encodeGuardianSet = (fields: {
   pid: Bytes
