@@ -49,6 +49,7 @@ from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
 from p2pledger.portal.staff.proxy_desk import ProxyDesk
 from p2pledger.portal.staff.record_requests import RecordRequests
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.session_store import SignIns, open_session_store
 from p2pledger.portal.staff.sessions import SignedOut, StaffSessions
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
@@ -282,7 +283,11 @@ class StaffRoutes:
         body = await read_body(request, _Accounting)
         await self._require_officer(person, body.account)
         separator = separator_for(request.headers.get("accept-language", ""))
-        return await self.documents.accounting(body.patient, body.form, separator)
+        document, employer = await self.documents.accounting(body.patient, body.form, separator), self.sessions.employer
+        await SearchLog(employer).add(
+            person, f"$accounting {body.patient}", [(await employer.patient(body.patient)).did]
+        )
+        return document
 
     # Operators
 

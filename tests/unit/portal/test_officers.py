@@ -167,6 +167,9 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
         )
         assert await hospital.readers(patient=anna.did.hex(), fromMs=middle_ms) == ["=Keller"]
         assert await hospital.readers(onlyEmergencies=True) == []
+        await hospital.post("accounting", patient=anna.did.hex(), form="json")
+        traces = (await hospital.post("searches", patient=anna.did.hex())).json()["rows"]
+        assert {f"AuditEvent {anna.did.hex()}", f"$accounting {anna.did.hex()}"} <= {one["text"] for one in traces}
         await hospital.post("case", 400, pid=ben.did.hex(), which=1)
         lines = (await hospital.post("log", search={})).json()["rows"]
         cases = [(await hospital.post("case", pid=one["pid"], which=one["sequence"])).json() for one in lines]

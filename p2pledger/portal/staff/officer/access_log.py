@@ -110,6 +110,11 @@ class AccessLog:
         rows = await self.rows(await trio.to_thread.run_sync(lambda: list(index.lines(wanted))))
         return await trio.to_thread.run_sync(csv_table.table, _COLUMNS, map(_cells, rows), separator)
 
+    async def patients(self, search: LogSearch) -> list[bytes]:
+        """Return the patients who have a matching access."""
+        wanted, _ = await self._prepare(search)
+        return await trio.to_thread.run_sync(lambda: [*{one.pid for one in self.follower.index.lines(wanted)}])
+
     async def line(self, pid: bytes, which: int | bytes) -> LogLine:
         """Return the entry with this number, or the emergency with this access id, if it concerns the organisation."""
         wanted = (

@@ -19,7 +19,7 @@ from p2pledger.i18n import Language
 from p2pledger.node.home.home import Home
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.devices import StaffDevices
-from p2pledger.portal.staff.officer.access_log import AccessLog, Count, LogSearch
+from p2pledger.portal.staff.officer.access_log import AccessLog, Count, LogPage, LogSearch
 from p2pledger.portal.staff.officer.cases import Cases, Findings
 from p2pledger.portal.staff.officer.corrections import describe_correction
 from p2pledger.portal.staff.officer.deletions import Deletions
@@ -35,6 +35,8 @@ from p2pledger.vault.rights_wire import Correction, CorrectionAnswer, Correction
 
 B = TypeVar("B", bound="_Call")
 COMPLAINTS_PAGE = 10
+_TRACE_PATIENTS = 100
+"""The most patients in one entry of the search log."""
 _Hex32 = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
 
@@ -159,9 +161,24 @@ class OfficerCalls:
         async def call(person: SignedIn, request: Request) -> object:
             body = await read_body(request, kind)
             await require_officer(self._employer, self._devices, person, body.account)
-            return msgspec.to_builtins(await work(body, person.name), builtin_types=[bytes])
+            found = await work(body, person.name)
+            if isinstance(body, _Search | _Case):
+                await self._leave_trace(person, body, found)
+            return msgspec.to_builtins(found, builtin_types=[bytes])
 
         return call
+
+    async def _leave_trace(self, person: SignedIn, body: _Search | _Case, found: object) -> None:
+        """Record among the staff's searches that an officer has read patients' logs, before anything is shown."""
+        if isinstance(body, _Case):
+            pids, terms = [bytes.fromhex(body.pid)], ""
+        else:
+            shown = found.rows if isinstance(found, LogPage) else None
+            pids = await self._log.patients(body.search) if shown is None else [bytes.fromhex(one.pid) for one in shown]
+            terms = f" {body.search.patient} {body.search.employee}".rstrip()
+        pids = sorted(set(pids))
+        for start in range(0, max(len(pids), 1), _TRACE_PATIENTS):
+            await SearchLog(self._employer).add(person, f"AuditEvent{terms}", pids[start : start + _TRACE_PATIENTS])
 
     async def _export(self, person: SignedIn, request: Request) -> object:
         separator = separator_for(request.headers.get("accept-language", ""))
