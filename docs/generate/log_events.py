@@ -20,6 +20,7 @@ _DAEMONS = (
     "vault",
     "records",
     "custodian",
+    "judge",
     "gateway",
     "http",
     "portal",

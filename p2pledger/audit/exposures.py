@@ -20,7 +20,7 @@ from p2pledger.health.consent.evaluator import serves
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 from p2pledger.health.consent.rule import ConsentRule
-from p2pledger.health.policies.judge import JUDGED
+from p2pledger.judge.chain_judge import JUDGED
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes32
 

@@ -106,14 +106,20 @@ from p2pledger.vault.enrolment_wire import (
     detailed_entry,
     plain_entry,
 )
+from p2pledger.vault.judge_wire import (
+    ChartNames,
+    CopyReply,
+    DescribeCopy,
+    GetChartNames,
+    GetListedReader,
+    JudgeAnswer,
+    JudgeRequest,
+    ListedReader,
+)
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
-    GetStaffEntry,
-    GetStaffGroups,
     GetStaffRevision,
-    StaffEntry,
-    StaffGroups,
     StaffReply,
     StaffReport,
     StaffRequest,
@@ -127,7 +133,7 @@ _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
-R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | SharedIdsReply)
+R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -185,8 +191,6 @@ class DescribedChart:
     """Whether the chain has yet to confirm the patient's enrolment."""
     merged_names: Sequence[ActorOpening] = ()
     """The names on the consent cards of merged identities, which tell whom those have excluded."""
-    is_stale: bool = False
-    """Whether this is an earlier reply, which lacks whatever the patient has decided since."""
 
     @staticmethod
     def of_patient(description: ConsentsDescription) -> "DescribedChart":
@@ -336,7 +340,7 @@ class CustodianClient:
 
     async def _ask_if_supported(
         self,
-        question: EnrolmentRequest | ListChanged | StaffRequest | FindSharedIds,
+        question: EnrolmentRequest | ListChanged | JudgeRequest | StaffRequest | FindSharedIds,
         kind: type[R],
         reader: SigningKey | None = None,
     ) -> R | None:
@@ -455,13 +459,17 @@ class CustodianClient:
         reply = await self._ask_if_supported(GetStaffRevision(), StaffRevision)
         return None if reply is None else reply.revision
 
-    async def staff_groups(self, subject: str) -> StaffGroups | None:
-        """Return a person's groups as the staff list will make them, or None if the service is too old to say."""
-        return await self._ask_if_supported(GetStaffGroups(subject), StaffGroups)
+    async def listed_reader(self, subject: str) -> ListedReader | None:
+        """Return what the staff list gives a person, or None if the service is too old. Raises Rejected(E_ROLE)."""
+        return await self._ask_if_supported(GetListedReader(subject), ListedReader)
 
-    async def staff_entry(self, subject: str) -> StaffEntry | None:
-        """Return what the staff list says about a person, or None if the service is too old to say."""
-        return await self._ask_if_supported(GetStaffEntry(subject), StaffEntry)
+    async def chart_names(self, patient: DescribePatient | DescribePatientOf) -> ChartNames | None:
+        """Return a patient's consent cards and unconfirmed merges, or None if the service is too old for that."""
+        return await self._ask_if_supported(GetChartNames(patient), ChartNames)
+
+    async def copy(self) -> CopyReply | None:
+        """Return how recent the service's copy of the state is, with our pass, or None if the service is too old."""
+        return await self._ask_if_supported(DescribeCopy(), CopyReply)
 
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """Have the organisation cosign a break-the-glass request. `slip` is the access statement with the reason."""
@@ -566,7 +574,7 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
-    if isinstance(request, GetStaffEntry):
+    if isinstance(request, JudgeRequest):
         return 3
     if isinstance(request, FindSharedIds):
         return 2

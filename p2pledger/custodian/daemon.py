@@ -40,8 +40,8 @@ from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.failover import FailoverReplica
-from p2pledger.custodian.service.outage_requests import is_answered_in_outages
 from p2pledger.custodian.service.replica_handover import FailoverUpdater
+from p2pledger.custodian.service.request_rules import is_answered_in_outages
 from p2pledger.custodian.upkeep import StoreFacts, Upkeep
 from p2pledger.custodian.withheld import WithheldRows
 from p2pledger.health import state_keys
@@ -281,7 +281,7 @@ class VaultProcess:
             layout.emergency,
             settings.shared_systems,
         )
-        self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
+        self._records = partial(RecordService, vault, replicas, alarm=self._note)
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._survey = partial(survey, tables, custodian, vault)
@@ -316,6 +316,7 @@ class VaultProcess:
         )
         service.readiness = partial(self._readiness, trio.current_time() + RECHECK_S_MAX)
         async with service.tasks() as nursery:
+            nursery.start_soon(self._node.follow_state, instance_file(Path("vault"), self._instance.name).name)
             await nursery.start(check_at_start, self._store_limits)
             try:
                 ports["vault"] = await nursery.start(port.serve, listen.host, listen.port)
@@ -409,7 +410,8 @@ class VaultProcess:
         if not isinstance(question, FetchRecords):
             raise Rejected(Code.E_ROLE, f"{type(question).__name__} is only for custodians, using their node key")
         async with self._gathering:
-            reply = await self._records.fetch(caller.key, question)
+            records = self._records(self._dispatcher.restricted(self._node.judge, caller))
+            reply = await records.fetch(caller.key, question)
             await self._scopes.keep(question.access_id, AccessScope(question.salt, question.scope))
             return reply
 

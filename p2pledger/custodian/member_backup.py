@@ -26,6 +26,7 @@ from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated
 from p2pledger.custodian.backup_verdict import Verdict, require_databases, verdict_of, write_verdict
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.machines import note_backup_keys
+from p2pledger.judge import state_copy
 from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.backup import copy_home
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -52,6 +53,7 @@ _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
 _NOT_FROM_GATEWAYS = (
     "exports",
+    state_copy.FOLDER,
     "*.db-locks",
     "*.partial",
     register.PATTERN,

@@ -14,6 +14,7 @@ from p2pledger.custodian.record_checks import check_records
 from p2pledger.custodian.release_checks import check_release
 from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
+from p2pledger.custodian.state_copy_checks import check_state_copies
 from p2pledger.custodian.store_checks import check_store
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import P2PLedgerError
@@ -35,6 +36,7 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_release,
     check_addresses,
     check_log_copies,
+    check_state_copies,
     check_last_backup,
 )
 _NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, check_last_backup)

@@ -16,7 +16,6 @@ from p2pledger.chain.address_book import AddressBook
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.lane_locks import hold_lane
-from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Links
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.node_watch import NodeWatch
@@ -29,11 +28,14 @@ from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health_wire.api import Judge, JudgeReply, Question
+from p2pledger.judge.node_feeds import Connections
+from p2pledger.judge.state_copy import FOLDER, StateCopy, copy_keys
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, P2PLedgerError, PeerFault, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.storage.address_book import update_address_book
+from p2pledger.store.keys import StoreKeys
 
 R = TypeVar("R")
 JUDGE_S_MAX = 10.0
@@ -56,6 +58,7 @@ class OwnNode:
         self.epochs = Epochs(home.founding, home.layout.passages)
         self._nursery: trio.Nursery | None = None
         self._ledger: TrustedLedger | None = None
+        self._copy: StateCopy | None = None
         self._watching = trio.CancelScope()
         self._others = [
             NodeAddress(address.host, address.port, node, home.founding.names.get(node, ""))
@@ -79,8 +82,18 @@ class OwnNode:
             yield
             nursery.cancel_scope.cancel()
 
+    async def follow_state(self, name: str) -> None:
+        """Keep a copy of the rows that decide accesses until cancelled. `name` tells this process from the others."""
+        self._copy = self.ledger.copy = StateCopy(
+            self.home.layout.root / FOLDER / f"{name}.db", home_copy_keys(self.home), self._connections
+        )
+        await self._copy.follow()
+
+    def _connections(self) -> Connections:
+        return self.ledger.connections()
+
     @property
-    def ledger(self) -> LedgerClient:
+    def ledger(self) -> TrustedLedger:
         """A ledger client that prefers this node, at its current address."""
         assert self._nursery is not None, "reached() comes first"
         address = self.where()
@@ -89,6 +102,7 @@ class OwnNode:
             links = Links(self._nursery, founding.chain, [address, *self._others], self.account)
             patience = ClientTimeouts(silence_s=JUDGE_S_MAX)
             self._ledger = TrustedLedger(founding, links, self.account, patience, self._now_s, self.epochs, self._lane)
+            self._ledger.copy = self._copy
             self._watching.cancel()
             self._watching = trio.CancelScope()
             self._nursery.start_soon(_watch, NodeWatch(self._ledger, address), self._watching)
@@ -168,3 +182,8 @@ class OwnNode:
 async def _watch(watch: NodeWatch, scope: trio.CancelScope) -> None:
     with scope:
         await watch.watch_always()
+
+
+def home_copy_keys(home: Home) -> StoreKeys:
+    """Return the keys of the copies of the state in a home directory. Raises ConfigError."""
+    return copy_keys(custodian_of(home).handle_key, home.founding.chain)

@@ -22,6 +22,8 @@ from p2pledger.client.submission import Settled
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.health_wire.api import BlockReply, GetBlock, LineReply, LogReply, Question
 from p2pledger.health_wire.patient_api import MergedConsentsReply
+from p2pledger.judge.node_feeds import Connections
+from p2pledger.judge.state_copy import StateCopy
 from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
@@ -51,6 +53,12 @@ class TrustedLedger(LedgerClient):
         """The first of the nodes in `links` is the organisation's own."""
         super().__init__(founding, links, account, patience, now_s, epochs, lane)
         self.own = links.preferred
+        self.copy: StateCopy | None = None
+        """The service's copy of the rows that decide accesses. Commands have none."""
+
+    def connections(self) -> Connections:
+        """Return what a copy needs to follow this client's nodes."""
+        return Connections(self, self._account, self.own)
 
     async def ask_unverified(self, request: Question, kind: type[R]) -> R:
         """Return a reply that can be trusted without a proof. Raises Rejected, Unavailable or PeerFault."""

@@ -92,7 +92,7 @@ RELATED_CLASSES: Mapping[str, tuple[ResourceClass, ...]] = {
 """For types of the class `other`, the classes whose information they can contain.
 
 Stored records and signed consents fix each type's class, so an Invoice cannot be moved to `billing`. But a patient who
-excludes billing means invoices too, so the gateway shows these types only if the related classes are allowed as well.
+excludes billing means invoices too, so readers get these types only if the related classes are allowed as well.
 """
 _OBSERVATIONS: Mapping[str, ResourceClass] = {
     "vital-signs": "vital-signs",

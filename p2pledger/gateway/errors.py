@@ -22,6 +22,14 @@ NOT_ENROLLED = Fault(
     403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
 )
 SUSPENDED = Fault(403, "forbidden", "You are suspended on the ledger. Ask your administrator.")
+NO_CREDENTIAL = Fault(403, "forbidden", "The ledger has no valid key and role for you. Ask your administrator.")
+OVER_QUOTA = Fault(
+    429,
+    "throttled",
+    "You have used up your quota of refused requests. Wait until the ledger renews it, by default within an hour. You "
+    "can still break the glass in an emergency.",
+    retry_s=60,
+)
 NO_SCOPE = Fault(
     403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
 )
@@ -39,13 +47,6 @@ NO_SERVICE = Fault(
     503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
 )
 """The vault service reports all of these with one code, so only the logs say which it is."""
-GROUPS_UNKNOWN = Fault(
-    503,
-    "transient",
-    "The gateway cannot look up your groups, and patients can limit emergency access to some groups. Try again "
-    "shortly, or ask a colleague.",
-    retry_s=10,
-)
 NO_STORE = Fault(
     503,
     "transient",

@@ -6,6 +6,7 @@ that took every gateway out of service would stop patient care.
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 import httpx2
@@ -60,7 +61,7 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
     look_up = partial(directory.pid_at, directory.custodian.organisation, directory.people, "nobody")
     found: dict[str, Check] = {
         "identity provider (tokens.issuer)": running.fhir.provider.discovery_document,
-        "a node (ledger.nodes)": running.ledger.status,
+        "a node (ledger.nodes)": partial(_check_nodes, running),
         "custodian service (ledger.office, and vault.gateways there)": look_up,
         "journal": partial(_check_journal, running.stores),
     }
@@ -97,6 +98,12 @@ async def _run_check(check: Check, timeout_s: float) -> str:
             return str(error.__cause__ or error) or type(error).__name__
         return "ok"
     return "no answer in time"
+
+
+async def _check_nodes(running: RunningGateway) -> None:
+    """Check that a node answers, unless reads can go on by the copy of the state."""
+    if running.directory.copy is None or running.directory.copy.age_ms is None:
+        await running.ledger.status()
 
 
 async def _check_journal(stores: Stores) -> None:
@@ -168,7 +175,7 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
 
     Raise ConfigError.
     """
-    async with open_gateway(setup) as running:
+    async with open_gateway(replace(setup, keeps_copy=False)) as running:
         found = await check_running(setup, running)
         if running.upstream is not None and setup.config.mode == "overlay":
             read = partial(

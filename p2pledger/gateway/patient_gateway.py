@@ -36,7 +36,8 @@ from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.export_jobs import Exports
 from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.people.member_directory import Practitioner, chart_from_reply
+from p2pledger.gateway.people.charts import Charts
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.gateway.r4 import VAULT
@@ -155,7 +156,7 @@ class WalletDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that decides other readers' access to the owner's records."""
-        return chart_from_reply(await self.custodian.chart(pid), self.ledger, self.custodian)
+        return await Charts(self.custodian, self.ledger).of(pid)
 
 
 @asynccontextmanager

@@ -76,6 +76,7 @@ async def _serve(
         )
         service.every("hospital rules", FOLLOW_EVERY_S, running.rules.refresh)
         nursery.start_soon(running.details.send_always)
+        nursery.start_soon(running.directory.staff.follow_list)
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.lease_closer.close_always)
         if not setup.worker:

@@ -30,12 +30,11 @@ from p2pledger.gateway.api.subscription import SubscriptionHandler
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
 from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.disclosure.coalescing import SharedAccesses
-from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, Decisions
+from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
-from p2pledger.gateway.disclosure.leases.keeper import LeaseKeeper
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -92,9 +91,12 @@ from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client, get
 from p2pledger.http.errors import NO_PROVIDER, RequestError
 from p2pledger.http.outgoing import Outgoing, load_outgoing
+from p2pledger.judge import state_copy
+from p2pledger.judge.node_feeds import Connections
 from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.store.keys import StoreKeys
 from p2pledger.store.store import Store
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.naming_wire import CheckNaming, SignIn
@@ -139,6 +141,8 @@ class GatewaySetup:
     """The other vault services of the custodian at each address, our own included."""
     worker: int = 0
     """The number of this process among those that share the gateway's folder."""
+    keeps_copy: bool = True
+    """False for a command, which must leave the copy of the state to the running gateway."""
 
     def open_store(self) -> Store:
         """Open the gateway's store. Raises ConfigError."""
@@ -208,6 +212,10 @@ class GatewaySetup:
     def staff_keys(self) -> StaffKeys:
         """Load the secret from which the staff's keys are derived. Raise ConfigError."""
         return StaffKeys(load_seed(self.folder / STAFF), self.card.organisation)
+
+    def copy_keys(self) -> StoreKeys:
+        """Return the keys of the gateway's copies of the state. Raise ConfigError."""
+        return state_copy.copy_keys(self.staff_keys().copy_secret(), self.founding.chain)
 
     def labelling_policy(self) -> LabellingPolicy:
         """Load the labelling policy from the gateway's folder. Raise InvalidInput if a code table is malformed."""
@@ -316,8 +324,10 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         directory = _directory(setup, store, custodian, ledger, upstream)
         tried, details = trio.Event(), DetailQueue(stores, custodian)
         decisions, sessions, leases = _access_parts(setup, directory, journal, details)
-        closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal, stores)
-        nursery.start_soon(_register_gateway_key, directory, staff_keys, closer.keeper, tried)
+        closer = LeaseCloser(leases, journal, stores)
+        nursery.start_soon(_register_gateway_key, directory, staff_keys, closer, tried)
+        if directory.copy is not None:
+            nursery.start_soon(directory.copy.follow)
         parts = _Parts(
             directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
         )
@@ -369,7 +379,14 @@ def _directory(
     )
     enrolment = _watching_links(setup, store, setup.patients(upstream, custodian))
     keys, naming = setup.staff_keys(), setup.naming(upstream, custodian)
-    return MemberDirectory(custodian, setup.card.account, ledger, keys, handles, setup.people, enrolment, naming)
+    copy = _copy(setup, ledger, custodian) if setup.keeps_copy else None
+    return MemberDirectory(custodian, setup.card.account, ledger, keys, handles, setup.people, enrolment, naming, copy)
+
+
+def _copy(setup: GatewaySetup, ledger: LedgerClient, custodian: CustodianClient) -> state_copy.StateCopy:
+    path = setup.folder / state_copy.FOLDER / f"worker-{setup.worker}.db"
+    connections = Connections(ledger, setup.staff_keys().of("", GATEWAY).signing, setup.own_node)
+    return state_copy.StateCopy(path, setup.copy_keys(), lambda: connections, custodian.copy)
 
 
 async def _rules(
@@ -451,8 +468,7 @@ def _access_parts(
     """Build the three parts that get the chain's permission: for single accesses, vault sessions and leases."""
     ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
-    is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.remotes)
-    sessions = VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+    sessions = VaultSessions(setup.founding.chain, ledgers, decisions)
     return decisions, sessions, Leases(setup.config.leases, directory, decisions, ledgers, details, setup.own_node)
 
 
@@ -565,14 +581,14 @@ async def store_consent_cards(setup: GatewaySetup, cards: Sequence[ConsentCard])
 
 
 async def _register_gateway_key(
-    directory: MemberDirectory, staff_keys: StaffKeys, keeper: LeaseKeeper, tried: trio.Event
+    directory: MemberDirectory, staff_keys: StaffKeys, closer: LeaseCloser, tried: trio.Event
 ) -> None:
     """Register the gateway's own key on the chain, because it closes leases, and unknown keys have a low rate limit."""
     try:
-        await directory.enrol(staff_keys.of("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
+        await directory.staff.enrol(staff_keys.of("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
     except P2PLedgerError as error:
         _log.warning("gateway_not_enrolled", reason=str(error))
-    await keeper.refresh()
+    await closer.refresh()
     tried.set()
 
 

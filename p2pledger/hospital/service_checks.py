@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -20,8 +21,10 @@ from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.member_checks import MemberCheck
 from p2pledger.custodian.service.database import custodian_of
+from p2pledger.custodian.state_copy_checks import CopyCheck
 from p2pledger.hospital import derived, probes
 from p2pledger.hospital.probes import Answer, ProbeFailed
+from p2pledger.judge import state_copy
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Unavailable
@@ -62,6 +65,8 @@ def service_checks(home: Home, gateways: Sequence[tuple[Path, Listing]] = ()) ->
     configured = {one.kind: one for one in derived.configured_services(home.config)}
     own, has_run = derived.gateway_folder(home), set[str]()
     for folder in dict.fromkeys([home.layout.root, own, *(folder for folder, _ in gateways)]):
+        if folder != home.layout.root and (folder / state_copy.FOLDER).is_dir():
+            yield "gateway's state copies", partial(_check_gateway_copies, folder)
         for listing in read_listings(folder):
             section = configured.get(listing.kind) if folder in (home.layout.root, own) else None
             if listing.kind in _KINDS and (section or not listing.is_configured):
@@ -257,4 +262,13 @@ async def _check_partners(home: Home, _ledger: LedgerClient | None, _now_ms: int
     async with trio.open_nursery() as nursery:
         for name, partner in home.config.partners.items() if home.config.staff.base else ():
             nursery.start_soon(ask, name, partner.vault)
+    return health
+
+
+async def _check_gateway_copies(folder: Path, home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:
+    from p2pledger.gateway.folder import STAFF
+    from p2pledger.gateway.people.staff_keys import StaffKeys
+
+    health, secret = Checkup(home.card.name), StaffKeys.load(folder / STAFF, home.card.organisation).copy_secret()
+    await CopyCheck(health, home, ledger, now_ms).folder(folder, state_copy.copy_keys(secret, home.founding.chain))
     return health

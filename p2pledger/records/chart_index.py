@@ -37,7 +37,7 @@ class IndexEntry:
     encounter: bytes | None
     month: int
     related_classes: tuple[bytes, ...] = ()
-    """Further class handles that a request declares. Only the gateway sets them, for records outside any vault."""
+    """Further class handles that the consents must allow. They are in no leaf, and in no index file."""
 
 
 @dataclass(frozen=True, slots=True)

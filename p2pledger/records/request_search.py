@@ -3,8 +3,7 @@
 The chain allows or denies a request as a whole. So each kind of record that a request can tell apart is tried alone,
 and the allowed kinds are then joined for as long as the chain would still allow the result.
 
-The search performs no I/O. It yields the groups that it wants judged, and is sent the verdicts. The gateway judges them
-itself, from the patient's consents, and the custodian service asks its node.
+The search performs no I/O. It yields the groups that it wants judged, and is sent the verdicts.
 """
 
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
@@ -155,7 +154,7 @@ class RequestSearch(Value, frozen=True):
     def _declaration(self, place: int, variant: RequestVariant) -> object:
         entry = self.index.entries[place]
         handle = record_handle(entry.ref.batch_id, entry.ref.index) if self.named else None
-        plain = (entry.compartments, entry.labels, handle if handle in self.named else None)
+        plain = (entry.compartments, entry.labels, entry.related_classes, handle if handle in self.named else None)
         return (*plain, entry.month, entry.authors, entry.encounter, entry.class_handle) if variant.declared else plain
 
 

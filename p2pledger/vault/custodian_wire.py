@@ -26,6 +26,7 @@ from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.discovery_wire import DiscoveryReply, DiscoveryRequest
 from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
+from p2pledger.vault.judge_wire import JudgeAnswer, JudgeRequest
 from p2pledger.vault.naming_wire import NamingAnswer, NamingRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
@@ -439,6 +440,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | ListIdentifiers
     | CheckStaffList
     | StaffRequest
+    | JudgeRequest
     | NamingRequest
     | RulesRequest
     | FindStaff
@@ -615,7 +617,7 @@ class ChangedReply(Record, frozen=True, tag=201):
     """Two hashes: of what the list depends on apart from the chart's batches, and of those. The second is left out if
     the list is empty, or if a policy has limited it, since a policy's verdict can change at any time."""
     limits_classes: bool = False
-    """Whether any of her consents for this purpose permits or excludes records by their class."""
+    """Whether her consents are limited by class, and the gateway must withhold the types with related classes."""
     refusing_card: str | None = None
     """If the list is empty: a consent card with which the chain denies a request, and so logs the true reason."""
     only_adds: bool = False
@@ -707,6 +709,7 @@ CustodianReply: TypeAlias = (
     | TakenReply
     | EnrolledReply
     | StaffReply
+    | JudgeAnswer
     | NamingAnswer
     | RulesAnswer
     | CosignedReply

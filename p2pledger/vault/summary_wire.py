@@ -12,6 +12,8 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
 WINDOW_RECORDS_MAX = 1_024
 """The most records in one window. A browser decrypts a few dozen records per second."""
 WINDOWS_MAX = 16
+NAMES_MAX = 32
+"""The most classes, and the most types, in one window."""
 
 Coverage: TypeAlias = Literal["full", "limited", "none"]
 """How much of a class of records a reader's permissions cover.
@@ -19,7 +21,7 @@ Coverage: TypeAlias = Literal["full", "limited", "none"]
 Only with `full` does an empty list mean that nothing is recorded. `limited` covers ordinary records, but perhaps not
 sensitive or excluded ones. With `none`, the reader may see at most particular records or periods.
 """
-_Names: TypeAlias = Annotated[tuple[Annotated[str, Meta(max_length=64)], ...], Meta(max_length=32)]
+_Names: TypeAlias = Annotated[tuple[Annotated[str, Meta(max_length=64)], ...], Meta(max_length=NAMES_MAX)]
 
 
 class RecordWindow(Record, frozen=True):

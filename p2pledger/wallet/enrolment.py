@@ -6,7 +6,7 @@ from hashlib import blake2b
 
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.consent.contracts import ConsentGrant
-from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.consent.purposes import Purpose, objected_to
 from p2pledger.health.enrolment.claims import ClaimOffer
 from p2pledger.health.enrolment.contracts import CUSTODIAL, PatientEnrol
 from p2pledger.primitives.codec import encode
@@ -53,7 +53,7 @@ def objection(
         capacity="patient",
         base="deny",
         actor_commits=(),
-        purposes=tuple(purposes),
+        purposes=objected_to(purposes),
         compartments=None,
         months=None,
         valid_from_ms=Millis(from_ms),

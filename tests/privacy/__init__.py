@@ -8,6 +8,7 @@ through real gateways and custodian services in one process, on virtual time, an
     oracle/         says what must and must not happen, and lists the faults that are known
     runner.py       runs a case in two worlds, and separates new findings from known ones
     coverage.py     counts how often each route met a hidden record
+    pairs.py        counts which features have met
 
 `python -m tests.privacy --help` runs chosen seeds.
 """

@@ -1,16 +1,19 @@
 """Run chosen seeds of the privacy test. The first new finding ends the run with status 1.
 
 python -m tests.privacy                                    the long run: every seed in every mode
+python -m tests.privacy --cpu-minutes 10                   as much of it as fits, with the modes in turn
 python -m tests.privacy --mode overlay,merged --seeds 0-49
 python -m tests.privacy --mode vault --seeds 17 --shrink   replay a failure, and print a smaller case that has it
 """
 
 import argparse
 import sys
+import time
 from collections.abc import Sequence
 
 from tests.privacy.campaign import LONG_RUN, run_seed
 from tests.privacy.coverage import Coverage, untested_routes
+from tests.privacy.pairs import PairCounts
 from tests.privacy.report import describe_case, explain
 from tests.privacy.runner import shrink
 from tests.vendors.mocks import MOCKS
@@ -27,8 +30,9 @@ def main(arguments: Sequence[str]) -> int:
     )
     parser.add_argument("--shrink", action="store_true", help="print a smaller case that fails in the same way")
     parser.add_argument("--verbose", action="store_true", help="print every case with its answers")
+    parser.add_argument("--cpu-minutes", type=float, help="stop after this much CPU time")
     options = parser.parse_args(arguments)
-    coverage = {mode: Coverage(mode) for mode in options.mode}
+    coverage, pairs = {mode: Coverage(mode) for mode in options.mode}, PairCounts()
     # The modes take turns, so that a defect in the last one is not the last to be found.
     runs = [(mode, seed) for mode in options.mode for seed in options.seeds or range(LONG_RUN[mode])]
     runs.sort(key=lambda run: run[1] / LONG_RUN[run[0]])
@@ -43,12 +47,19 @@ def main(arguments: Sequence[str]) -> int:
             print(f"Case {done} of {len(runs)} has failed.\n{explain(result)}")
             return 1
         coverage[mode].add(result)
+        pairs.add(result.judge.transcript)
+        if options.cpu_minutes is not None and time.process_time() > 60 * options.cpu_minutes:
+            print(f"{pairs}\n{done} of {len(runs)} cases have passed in the time")
+            return 0
         if done % 20 == 0:
             print(f"{done} of {len(runs)} cases have passed", file=sys.stderr, flush=True)
-    print(*coverage.values(), sep="\n")
+    print(*coverage.values(), pairs, sep="\n")
     untested = untested_routes([*coverage.values()])
     if untested and options.seeds is None:
         print("These routes never met a hidden record:", *untested, sep="\n  ")
+        return 1
+    if pairs.missing() and options.seeds is None and {*options.mode} == LONG_RUN.keys():
+        print("These features never met:", *pairs.missing(), sep="\n  ")
         return 1
     return 0
 

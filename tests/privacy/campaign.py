@@ -4,8 +4,24 @@ from tests.privacy.generators.cases import generate
 from tests.privacy.runner import Result, run_case
 from tests.privacy.vendors import excuses, with_vendor
 
-SHORT_RUN = {"overlay": 5, "vault": 1, "at": 1, "merged": 2, "vaults": 1, "mixed": 1, "wallet": 1}
-LONG_RUN = {"overlay": 120, "vault": 50, "at": 20, "merged": 50, "vaults": 8, "mixed": 12, "wallet": 6}
+SHORT_RUN = {"ward": 2, "vault-ward": 1} | {
+    "overlay": 5,
+    "vault": 1,
+    "at": 1,
+    "merged": 2,
+    "vaults": 1,
+    "mixed": 1,
+    "wallet": 1,
+}
+LONG_RUN = {"ward": 300, "vault-ward": 80} | {
+    "overlay": 120,
+    "vault": 50,
+    "at": 20,
+    "merged": 50,
+    "vaults": 8,
+    "mixed": 12,
+    "wallet": 6,
+}
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))
 """The modes and seeds that run in front of each vendor's mock."""

@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 from tests.privacy.oracle.consents import Consent, Merge, Selection
-from tests.privacy.oracle.queries import Create, Everything, Ledger, Query, Read, Search, Summary
+from tests.privacy.oracle.queries import Create, Everything, Ledger, Open, Query, Read, Search, Summary
 from tests.privacy.oracle.readers import Caller, RoleLimits, Scope
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Link, Record, record_id
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Fail, Grant, Join, Part, Revoke, Step, Store, Wait
+from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Join, Part, Revoke, Step, Store, Wait
 
 _DOCTOR = Caller("dr-weber")
 _ANN, _TWIN, _THEIR_ANN = Chart("ann", OURS, "ann"), Chart("twin", OURS, "twin"), Chart("ann-at-lake", THEIRS, "ann")
@@ -215,6 +215,22 @@ FAULT_CASES = {
     ),
     "a vault stores a result of a hidden visit, and does not show it": _case(
         _VAULT, [replace(_VISIT, label="PSY")], _NORMAL, Create(_record("Observation", 4, _AT_THE_VISIT)), _RESULTS
+    ),
+    **{
+        f"{name} only at the gateway": _case(
+            replace(_VAULT, limits=limits),
+            [_RESULT, _record("Invoice", 2), _record("Flag", 3)],
+            consent,
+            Search("Flag", "ann"),
+            *(Ask(replace(_DOCTOR, purpose="TREAT"), Open("ann", way)) for way in ("console", "record get")),
+        )
+        for name, limits, consent in [
+            ("related classes count", (), replace(_ALL, excludes=Selection("class", "AllergyIntolerance"))),
+            ("role limits apply", (("physician", RoleLimits(("Flag",))),), _ALL),
+        ]
+    },
+    "somebody who has left reads on if the vault service fails before their next request": _case(
+        _OPEN, [_RESULT], _RESULTS, Depart("dr-weber"), Wait(3), Fail("custodian"), Wait(2), _RESULTS
     ),
     "an answer does not say that the permission leaves out sensitive records": _case(_OPEN, [_RESULT], _RESULTS),
     **{

@@ -12,7 +12,7 @@ def explain(result: Result) -> str:
     """Describe the first new finding, and give the command that replays the case."""
     case, finding = result.case, result.new[0]
     more = f" (and {len(result.new) - 1} more findings)" * (len(result.new) > 1)
-    replay = f"python -m tests.privacy --mode {case.start.settings.mode} --seeds {case.seed}"
+    replay = f"python -m tests.privacy --mode {case.mode or case.start.settings.mode} --seeds {case.seed}"
     replay += f" --vendor {case.start.settings.vendor}" * bool(case.start.settings.vendor)
     return "\n".join(
         [f"{finding.property}: {finding.kind}{more}", *_details(result, finding), f"Replay: {replay} --shrink"]
@@ -45,7 +45,11 @@ def _details(result: Result, finding: Finding) -> list[str]:
         "settings": brief(state.settings),
         "consents": "; ".join(brief(one) + " ended" * (not state.is_in_force(one)) for one in state.consents),
         "merges": "; ".join(map(brief, state.merges)),
-        "outage": state.outage,
+        "outages": ", ".join(sorted(state.outages)),
+        "staff": " ".join(map(brief, state.changed_staff)),
+        "departed": ", ".join(sorted(state.departed)),
+        "suspended": ", ".join(sorted(state.suspended)),
+        "policy": state.policy and brief(state.policy),
     }
     return [f"    {name}: {value}" for name, value in details.items() if value]
 

@@ -9,11 +9,17 @@ from tests.privacy.harness.play import play
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
-from tests.privacy.oracle.properties import logged, no_difference, no_memory, nothing_forbidden, nothing_missing
+from tests.privacy.oracle.properties import logged, no_difference, no_memory, nothing_forbidden, nothing_missing, writes
 from tests.privacy.oracle.steps import Case
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
-_CHECKS = (nothing_forbidden.check, nothing_forbidden.check_notifications, nothing_missing.check, logged.check)
+_CHECKS = (
+    nothing_forbidden.check,
+    nothing_forbidden.check_notifications,
+    nothing_missing.check,
+    logged.check,
+    writes.check,
+)
 
 
 @dataclass
@@ -46,6 +52,8 @@ def run_case(case: Case, faults: Sequence[Fault] = FAULTS) -> Result:
     for finding in (one for exchange in transcript.exchanges for one in no_memory.check(known.judge(), exchange)):
         if explained.isdisjoint([finding.exchange, finding.other]):
             known.account_for(finding, result)
+    if case.mode and case.seed % 4:  # A second world doubles the cost, and the other modes all have one.
+        return result
     result.absent, same = no_difference.choose_absent([result.judge, known.judge()])
     if same and not result.new:
         result.compared = len(same)

@@ -21,7 +21,7 @@ from tests.privacy.campaign import LONG_RUN
 
 PATCHES = sorted((Path(__file__).parent / "mutants").glob("*.patch"))
 _HEADER = re.compile(
-    r"# stands for: (?P<defect>.+)\n# found by: (?P<mode>\w+) (?P<seed>\d+), (?P<finding>[a-z ]+: .+)\n"
+    r"# stands for: (?P<defect>.+)\n# found by: (?P<mode>[\w-]+) (?P<seed>\d+), (?P<finding>[a-z ]+: .+)\n"
 )
 each_patch = pytest.mark.parametrize("patch", PATCHES, ids=lambda patch: patch.stem)
 

@@ -93,13 +93,21 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
 
     The opening is first recorded in the journal. If the ledger is reachable, break the glass instead, with
     'record ask --purpose BTG'. Exits with status 4 if an earlier opening is more than a day old and has not been logged
-    on the chain with 'anchor'.
+    on the chain with 'anchor', or if this machine's last copy of the state says that the patient forbids emergency
+    access or that you are suspended.
     """
     import sys
 
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.emergency.last_known import LastKnownState
+    from p2pledger.custodian.node_client import home_copy_keys
+    from p2pledger.judge.state_copy import FOLDER
 
-    shown = _summary_store_in_outages(connection).open(pid, connection.persona(), reason, now_ms())
+    summaries, home, reader = _summary_store_in_outages(connection), connection.home(), connection.persona()
+    known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables_of(connection))
+    if not known.check_opening(pid, reader, now_ms()):
+        say("warning: this machine has no copy of the patient's consents, so they have not been checked")
+    shown = summaries.open(pid, reader, reason, now_ms())
     sys.stdout.buffer.write(shown.content)
     sys.stdout.flush()
     say(

@@ -24,6 +24,7 @@ from p2pledger.cli.consents.consent_options import (
 from p2pledger.cli.consents.signing import Signing, preview_and_submit, read_card, signing_options, situation_with
 from p2pledger.cli.consents.templates import read_condition
 from p2pledger.client.time_display import moment
+from p2pledger.health.consent.purposes import objected_to
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 
 if TYPE_CHECKING:
@@ -133,7 +134,8 @@ def restrict(
     if end <= max(start, now):
         raise InvalidInput(f"a restriction from {moment(start)} to {moment(end)} would never be in force")
     wanted = Restrict(
-        *(secrets.token_bytes(16), patient.did, capacity or "patient", Millis(start), Millis(end), readers, codes),
+        *(secrets.token_bytes(16), patient.did, capacity or "patient", Millis(start), Millis(end), readers),
+        purposes=objected_to(codes),
         parts=parts,
         against="default" if default_only else "everything",
         condition=read_condition(connection, condition, signing.language),

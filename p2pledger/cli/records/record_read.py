@@ -205,8 +205,8 @@ def get(
     """Request access to records, then fetch, decrypt and verify them.
 
     Select the records with --class, --record or --all. On stdout, a single record is printed as it is, and several are
-    printed one per line. With --class or --all, records that were erased after the index was made are left out, with
-    a warning.
+    printed one per line. With --class or --all, records that the custodian withholds, or that were erased after the
+    index was made, are left out with a warning.
 
     Exits with status 4 if access is denied or refused. Exits with status 75 if too few validators supplied valid key
     shares; the message names those that did not.
@@ -217,9 +217,10 @@ def get(
           --index chart.index --card consent.card --purpose treatment \\
           --class allergy
     """
+    from p2pledger.custodian.service.release_judge import WITHHELD
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
-    from p2pledger.records.reader import RecordMismatch, read_records, read_unerased, tell
+    from p2pledger.records.reader import OwnVault, RecordMismatch, read_records, read_unrefused, tell
 
     reader, tickets = connection.persona(), _tickets(connection)
     if access_id is None:
@@ -227,21 +228,21 @@ def get(
     else:
         ticket = tickets.load(access_id)
         wanted = [ref_of(text) for text in refs] or None
-    source = source_of(connection, ticket, vault)
+    found = source_of(connection, ticket, vault)
 
-    async def work(ledger: "LedgerClient") -> "tuple[ReadResult, list[RecordRef]]":
+    async def work(ledger: "LedgerClient") -> "tuple[ReadResult, dict[RecordRef, Code]]":
+        source = _judged_vault(connection, ledger) if isinstance(found, OwnVault) else found
         try:
             with progress_bar("opening") as report:
                 if refs:
-                    return await read_records(ledger, source, ticket, wanted, report), []
-                return await read_unerased(ledger, source, ticket, report)
-        # Put an alert on the chain, so that the patient hears of it whatever the custodian says.
+                    return await read_records(ledger, source, ticket, wanted, report), {}
+                return await read_unrefused(ledger, source, ticket, {Code.E_ERASED, *WITHHELD}, report)
         except RecordMismatch as error:
             await tell(ledger, ticket, error)
             say(f"an integrity alert about record {error.ref} is on the chain")
             raise
 
-    reading, erased = connection.ask(reader.signing, work)
+    reading, refused = connection.ask(reader.signing, work)
     _write_records(reading, folder)
     if proofs_file is not None:
         held = [(one.ref, one.proof) for one in reading.records if one.proof is not None]
@@ -250,7 +251,12 @@ def get(
         tickets.forget(ticket.access_id)
     for blame in reading.blamed:
         say(f"warning: {blame}")
-    if erased:
+    if withheld := [ref for ref, code in refused.items() if code in WITHHELD]:
+        say(
+            f"warning: the custodian withholds {counted(len(withheld), 'record')}, because of the patient's consents "
+            f"or the limits of your role: {', '.join(map(str, withheld))}"
+        )
+    if erased := [ref for ref, code in refused.items() if code is Code.E_ERASED]:
         say(
             f"warning: {counted(len(erased), 'record in the index has', 'records in the index have')} been erased: "
             f"{', '.join(map(str, erased))}. Ask the custodian for a new index ('record index')"
@@ -331,6 +337,16 @@ def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None
             "address of its vault is known. Specify its vault service with --vault"
         ) from error
     return VaultSource(address, connection.signer(), connection.founding().chain)
+
+
+def _judged_vault(connection: Connection, ledger: "LedgerClient") -> "Source":
+    """Return this home's vault, with the safeguards that its service would apply to the client's reader."""
+    from p2pledger.custodian.service.database import open_tables
+    from p2pledger.custodian.service.release_judge import JudgedVault
+
+    own = connection.organisation()
+    tables = open_tables(connection.home(), own.custodian)
+    return JudgedVault(vault_of(connection, own), own.custodian, tables, ledger.as_account(own.account), ledger.account)
 
 
 def _request(
@@ -453,13 +469,13 @@ def _predicted_code(connection: Connection, reader: "PersonKeys", operation: "Ac
     """
     import trio
 
-    from p2pledger.custodian.service.foresight import foresee
+    from p2pledger.health_wire.dry_run_api import Foresee, ForeseeReply
     from p2pledger.primitives.ids import AccountKey
 
     async def work(ledger: "LedgerClient") -> int | None:
         with trio.move_on_after(_PREDICTION_S_MAX):
-            (predicted,) = await foresee(ledger, AccountKey(reader.signing.public), [operation])
-            return predicted.code
+            asked = Foresee(0, AccountKey(reader.signing.public), (operation,))
+            return (await ledger.ask_unverified(asked, ForeseeReply)).decisions[0].code
         return None
 
     with suppress(P2PLedgerError, OSError):  # The home may be another user's. Then the chain decides.

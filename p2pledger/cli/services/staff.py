@@ -135,6 +135,7 @@ def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
             nursery.start_soon(IndexKeeper(vault.index).run)
 
         async with node.reached(), trio.open_nursery() as nursery:
+            nursery.start_soon(node.follow_state, f"staff.{options.listen.rpartition(':')[2]}")
             await server.serve(node, vault, started, service)
             nursery.cancel_scope.cancel()
 

@@ -1,76 +1,96 @@
-"""Preview which records a reader would be allowed now, by asking the organisation's own node."""
+"""Preview which records of a vault a reader would be allowed now."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import trio
-from msgspec.structs import replace
+from msgspec import structs
 
-from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.service.foresight import foresee
-from p2pledger.custodian.service.known_restrictions import KnownRestrictions
+from p2pledger.custodian.service.reader_judge import ReaderJudge
+from p2pledger.custodian.service.record_safeguards import RecordSafeguards, Related, in_compartments
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health_wire.dry_run_api import FORESEE_MAX
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.primitives.ids import AccountKey
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.chart_index import ChartIndex
-from p2pledger.records.request_search import RecordGroup, RequestSearch, RequestTerms, RequestVariant, unsigned_request
+from p2pledger.records.manifest import Manifest
+from p2pledger.records.request_search import RecordGroup, RequestSearch, RequestTerms, unsigned_request, variants
+from p2pledger.records.version_history import Lineage
+from p2pledger.wallet.consents import ConsentCard
 
-_NOT_AFTER_MS = 2**50
+NOT_AFTER_MS = 2**50
 
 
 @dataclass(frozen=True, slots=True)
 class AccessPreview:
-    """Previews the chain's decisions for one reader and purpose."""
+    """Previews the decisions for one reader and purpose."""
 
-    ledger: LedgerClient
-    reader: AccountKey
-    organisation: bytes
-    """The reader's organisation."""
-    purpose: Purpose
-    known: KnownRestrictions | None = None
-    first_versions: Mapping[bytes, bytes] = field(default_factory=dict)
-    """The handle of each record's first version, if `known` names records."""
-    colleague: AccountKey | None = None
-    """Who signs the reader's requests too."""
+    judge: ReaderJudge
+    terms: RequestTerms
+    safeguards: RecordSafeguards
+    manifests: Sequence[Manifest]
     codes: set[int] = field(default_factory=set)
-    """The decision codes that the node has given so far."""
+    """The codes of the decisions so far."""
+    _related: dict[RecordRef, Related] = field(default_factory=dict)
+    _first_versions: dict[bytes, bytes] = field(default_factory=dict)
 
-    async def allowed(self, chart: ChartIndex, variants: Sequence[RequestVariant]) -> list[RecordGroup]:
+    async def allowed(self, chart: ChartIndex, cards: Sequence[ConsentCard]) -> list[RecordGroup]:
         """Return the groups of a chart's records that the reader would be allowed to read. Raise Unavailable."""
-        return await RequestSearch(chart, self.purpose, variants).run_remotely(partial(self._are_allowed, chart))
+        by_name = self.judge.names_records
+        if by_name:
+            self._first_versions.update(await trio.to_thread.run_sync(_first_versions, self.manifests))
+        if self.safeguards.apply:
+            chart = await trio.to_thread.run_sync(self._with_related, chart)
+        search = RequestSearch(chart, self.terms.purpose, variants(cards, by_name=by_name))
+        return await search.run_remotely(partial(self._are_allowed, chart))
+
+    def _with_related(self, chart: ChartIndex) -> ChartIndex:
+        found = (
+            (one.ref(entry.index), self.safeguards.related(entry)) for one in self.manifests for entry in one.entries
+        )
+        self._related.update((ref, related) for ref, related in found if related.classes)
+        entries = (
+            replace(one, related_classes=self._related[one.ref].classes) if one.ref in self._related else one
+            for one in chart.entries
+        )
+        return replace(chart, entries=tuple(entries))
 
     async def _are_allowed(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[bool]:
-        found: list[bool] = []
+        allowed = set[int]()
         for start in range(0, len(groups), FORESEE_MAX):
-            requests = await trio.to_thread.run_sync(self._requests, chart, groups[start : start + FORESEE_MAX])
-            verdicts = iter(await self._verdicts(tuple(filter(None, requests))))
-            found += [request is not None and next(verdicts) for request in requests]
+            numbers = range(start, min(start + FORESEE_MAX, len(groups)))
+            requests = await trio.to_thread.run_sync(self._requests, chart, {one: groups[one] for one in numbers})
+            decisions = await self.judge.decide([*requests.values()])
+            self.codes.update(one.code for one in decisions)
+            for (number, request), decision in zip(requests.items(), decisions, strict=True):
+                refs = chart.at(groups[number].places).refs if self._related else ()
+                related = [self._related[one] for one in refs if one in self._related]
+                if not (self.judge.restrict(decision, in_compartments(request, related)) if related else decision).code:
+                    allowed.add(number)
+        return [number in allowed for number in range(len(groups))]
+
+    def _requests(self, chart: ChartIndex, groups: Mapping[int, RecordGroup]) -> dict[int, AccessRequest]:
+        """Build a request for each group, except those whose declarations do not fit into one."""
+        found = dict[int, AccessRequest]()
+        for number, group in groups.items():
+            with suppress(InvalidInput):
+                request = unsigned_request(self.terms, chart.at(group.places), group.variant)
+                request = decode(AccessRequest, encode(request), limits.TRANSACTION_BYTES_MAX)
+                records = dict.fromkeys(self._first_versions.get(one, one) for one in request.records)
+                found[number] = structs.replace(request, records=tuple(records))
         return found
 
-    async def _verdicts(self, requests: tuple[AccessRequest, ...]) -> list[bool]:
-        decisions = await foresee(self.ledger, self.reader, requests, self.colleague)
-        self.codes.update(one.code for one in decisions)
-        # A preview of breaking the glass lacks its cosigner, who is added later.
-        allowing = {Code.OK, Code.E_COSIGNERS} if self.purpose == "BTG" else {Code.OK}
-        pairs = zip(requests, decisions, strict=True)
-        return [one.code in allowing and not self._is_restricted(request, one.consent_id) for request, one in pairs]
 
-    def _is_restricted(self, request: AccessRequest, permission: bytes | None) -> bool:
-        records = tuple(self.first_versions.get(one, one) for one in request.records)
-        return self.known is not None and self.known.forbid(replace(request, records=records), permission)
+def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:
+    """Map each record's handle to that of its first version."""
+    lineage = Lineage(manifests)
+    pairs = ((ref, lineage.first(ref)) for one in manifests for ref in (one.ref(entry.index) for entry in one.entries))
+    return {record_handle(ref.batch_id, ref.index): record_handle(first.batch_id, first.index) for ref, first in pairs}
 
-    def _requests(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[AccessRequest | None]:
-        """Build a request for each group, or None for one whose declarations do not fit into a request."""
-        terms, found = RequestTerms(self.organisation, self.purpose, _NOT_AFTER_MS), list[AccessRequest | None]()
-        for group in groups:
-            try:
-                request = unsigned_request(terms, chart.at(group.places), group.variant)
-                found.append(decode(AccessRequest, encode(request), limits.TRANSACTION_BYTES_MAX))
-            except InvalidInput:
-                found.append(None)
-        return found
+
+__getattr__ = names_of(__name__)

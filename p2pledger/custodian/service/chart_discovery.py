@@ -10,16 +10,13 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.deciding_state import own_patient
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.enrolment_rows import COPIED
 from p2pledger.custodian.service.shared_identities import SharedIdentities
-from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import ListAllowed
@@ -72,15 +69,7 @@ class ChartDiscovery:
             or (await self.lists.allowed(reader, ListAllowed(organisation, pid, purpose))).parts
             or (await query.cosigners(pid, ())).closed != "nothing"
         )
-        return coverage if await self._is_ours(pid) and is_open else None
-
-    async def _is_ours(self, pid: bytes) -> bool:
-        data = await self.ledger().current(state_keys.identity(pid))
-        identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
-        return identity is not None and (identity.kind, identity.organisation) == (
-            "patient",
-            self.custodian.organisation,
-        )
+        return coverage if await own_patient(ledger, self.custodian.organisation, pid) and is_open else None
 
     async def _describe(self, pid: Bytes16, coverage: dict[str, Coverage]) -> ChartFound:
         def places() -> tuple[bool, bool]:

@@ -2,38 +2,37 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from typing import TypeAlias
 
 import trio
 from cachetools import LRUCache
 from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_consents
-from p2pledger.custodian.ingest.exclusions import names_records
-from p2pledger.custodian.service.access_preview import AccessPreview
+from p2pledger.custodian.service.access_preview import NOT_AFTER_MS, AccessPreview
 from p2pledger.custodian.service.chart_pages import classes_in, page_of
 from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.external_readers import ReaderDirectory
-from p2pledger.custodian.service.known_restrictions import KnownRestrictions, binding_consents
+from p2pledger.custodian.service.reader_judge import ReaderJudge
+from p2pledger.custodian.service.record_safeguards import RecordSafeguards
 from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import presented_actor, serves
-from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.health.records.commitments import record_handle
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import Code, P2PLedgerError
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.essentials import essentials_id
 from p2pledger.records.manifest import Manifest, ManifestEntry
-from p2pledger.records.request_search import RecordGroup, RequestVariant, variants
+from p2pledger.records.request_search import RecordGroup, RequestTerms, RequestVariant, unsigned_request
+from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.vault.custodian_wire import (
@@ -50,12 +49,14 @@ from p2pledger.vault.custodian_wire import (
 )
 from p2pledger.vault.summary_wire import ALERT, LATEST, Coverage, ListPage, ListSummaryPage, PrioritiesReply
 from p2pledger.wallet.consents import ConsentCard
+from p2pledger.wallet.keyring import Custodian
 
 LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
 COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
 _CONCURRENT_LOOKUPS = 64
+_Listing: TypeAlias = ListAllowed | ListPage | ListVersions
 _HALF = 16
 """The length of each of the two hashes in a stamp."""
 
@@ -66,8 +67,11 @@ class ChartLists:
     A `colleague` is somebody who will sign the reader's access too (`ListCosigned`).
     """
 
-    def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
-        self._ledger, self._vault, self._cards = ledger, vault, cards
+    def __init__(
+        self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards, custodian: Custodian | None = None
+    ) -> None:
+        """A failover replica has no `custodian`."""
+        self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
         self._priorities = ChartPriorities(vault)
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
@@ -77,76 +81,72 @@ class ChartLists:
 
     async def allowed(self, reader: AccountKey, request: ListAllowed) -> AllowedReply:
         """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
-        return await self._allowed(reader, request, set(), None)
+        return await self._allowed(await self._judge(reader, request.pid), request, set())
 
     async def changed(
         self, reader: AccountKey, request: ListChanged, colleague: AccountKey | None = None
     ) -> ChangedReply:
         """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
-        stamp = await self._stamp(reader, request.question.pid)  # First, so that a later change is noticed next time.
+        judge = await self._judge(reader, request.question.pid, colleague)
+        stamp = await self._stamp(judge)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
         codes, terms = set[int](), stamp[:_HALF]
-        allowed = await self._allowed(reader, request.question, codes, colleague)
-        held = await patient_consents(self._ledger(), request.question.pid)
+        allowed, held = await self._allowed(judge, request.question, codes), judge.held
         consents = with_exclusions(held)
         is_limited = Code.E_POLICY in codes
         only_adds = request.stamp[:_HALF] == terms and (is_limited or any(map(_is_used_up, consents)))
         purpose = request.question.purpose
         is_lasting = bool(allowed.parts) and not is_limited and purpose not in proxies.READING
-        reply = ChangedReply(
-            allowed, stamp if is_lasting else terms, _limits_classes(consents, purpose), None, only_adds
-        )
+        leaves_related_types = self._custodian is None and _limits_classes(consents, purpose)
+        reply = ChangedReply(allowed, stamp if is_lasting else terms, leaves_related_types, None, only_adds)
         if allowed.parts:
-            return structs.replace(reply, merged=tuple(Bytes16(other.pid) for _, other in held.merged))
-        known = await KnownRestrictions.of(self._ledger(), self._cards, request.question.pid, reader)
-        if known is None:
-            return reply
-        card = await self._refusing_card(known, request.question)
-        return structs.replace(reply, refusing_card=card, is_restricted_here=known.are_inherited(purpose))
+            merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
+            return structs.replace(reply, merged=tuple(merged))
+        refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
+        card = await self._refusing_card(judge, request.question)
+        return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
 
-    async def _refusing_card(self, known: KnownRestrictions, request: ListAllowed) -> str | None:
+    async def _judge(self, reader: AccountKey, pid: bytes, colleague: AccountKey | None = None) -> ReaderJudge:
+        return await ReaderJudge.of(self._ledger(), self._cards, pid, reader, colleague)
+
+    async def _refusing_card(self, judge: ReaderJudge, request: ListAllowed) -> str | None:
         """Return the card of a consent that shuts this reader out, if the chain would not know that without it."""
-        if request.purpose == "BTG":
+        if request.purpose == "BTG" or judge.who.reader is None:
             return None
-        closing = {one.id for one in known.denials_for(request.purpose) if one.is_total}
+        closing = {one.id for one in judge.denials_for(request.purpose) if one.is_total}
         cards = (one for one in await self._cards.of(request.pid) if one.consent_id in closing)
-        own = [one for one in cards if presented_actor(one.actor, known.reader) is not None]
+        own = [one for one in cards if presented_actor(one.actor, judge.who.reader) is not None]
         # The most specific name is the one that an exception has.
         return next((one.dump() for one in sorted(own, key=_is_for_organisation)), None)
 
-    async def _allowed(
-        self, reader: AccountKey, request: ListAllowed, codes: set[int], colleague: AccountKey | None
-    ) -> AllowedReply:
+    async def _allowed(self, judge: ReaderJudge, request: ListAllowed, codes: set[int]) -> AllowedReply:
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
             if not chart.entries:
                 return AllowedReply(())
-            preview = await self._preview(reader, request, manifests, colleague)
+            preview = await self._preview(judge, request, manifests)
             parts = await self._parts(preview, chart)
             codes.update(preview.codes)
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         return AllowedReply(tuple(_allowed_part(part, chart, entries) for part in parts))
 
-    async def _stamp(self, reader: AccountKey, pid: Bytes16) -> bytes:
+    async def _stamp(self, judge: ReaderJudge) -> bytes:
         """Return a hash of everything, apart from policies and proxies, that can add a record to a list or remove one.
 
         It leaves out how often a consent was used, because the reader's own access counts as a use.
         """
+        held, pid, setting = judge.held, judge.held.pid, judge.patient.setting
         ledger, known = self._ledger(), self._batches.get(pid, frozenset())
         new, withheld = await trio.to_thread.run_sync(
             lambda: ([one.batch_id for one in self._vault.chart(pid, known)], self._vault.withheld())
         )
         self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
-        held, now_ms = await binding_consents(ledger, self._cards.tables, pid), ledger.time.now_ms()
         identities = held.identities
         every = (one for each in identities for one in each.consents)
         # A consent loses its labels when the proxy who signed it becomes limited.
-        consents = [(one.terms.consent_id, one.is_in_force(now_ms), one.terms.labels) for one in every]
-        try:
-            described = encode(await ReaderDirectory(self._ledger).describe(reader))
-        except Rejected:  # This is a patient, or a reader who is allowed nothing.
-            described = b""
+        consents = [(one.terms.consent_id, one.is_in_force(setting.time_ms), one.terms.labels) for one in every]
+        reader = judge.who.reader
         facts = (
             sorted(withheld),
             await ledger.erasures(pid),
@@ -155,21 +155,15 @@ class ChartLists:
             held.paper_only_for,
             (sorted(held.details), held.enforces_restrictions, held.is_deceased),
             [card.dump() for one in identities for card in await self._cards.of(one.pid)],
-            ledger.epochs.charters.newest.parameters.default_policy,
-            described,
+            judge.patient.rule.openings,
+            setting.default_policy,
+            None if reader is None else (reader.did, reader.roles, reader.groups, reader.may_break_glass),
         )
         return sha256(encode(facts))[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
 
-    async def _preview(
-        self,
-        reader: AccountKey,
-        request: ListAllowed | ListPage | ListVersions,
-        manifests: Sequence[Manifest],
-        colleague: AccountKey | None,
-    ) -> AccessPreview:
-        known = await KnownRestrictions.of(self._ledger(), self._cards, request.pid, reader)
-        first = _first_versions(manifests) if known is not None and known.names_records else {}
-        return AccessPreview(self._ledger(), reader, request.organisation, request.purpose, known, first, colleague)
+    async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
+        safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian)
+        return AccessPreview(judge, _terms(request), safeguards, manifests)
 
     async def page(
         self,
@@ -183,7 +177,7 @@ class ChartLists:
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
-            preview = await self._preview(reader, request, manifests, colleague)
+            preview = await self._preview(await self._judge(reader, request.pid, colleague), request, manifests)
             if not chart.entries:
                 parts = []
             elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
@@ -258,7 +252,7 @@ class ChartLists:
             chart, manifests = await self._chart(request.pid, with_earlier=request.purpose in OLD_VERSION_PURPOSES)
             refs = Lineage(manifests).all_of(request.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
-            preview = await self._preview(reader, request, manifests, colleague)
+            preview = await self._preview(await self._judge(reader, request.pid, colleague), request, manifests)
             parts = await self._parts(preview, chart) if chart.entries else []
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         allowed = {chart.entries[place].ref for part in parts for place in part.places}
@@ -266,7 +260,7 @@ class ChartLists:
         return VersionsReply(allowed_parts, tuple(ref for ref in refs if ref in allowed))
 
     async def _parts(self, preview: AccessPreview, chart: ChartIndex) -> list[RecordGroup]:
-        return await preview.allowed(chart, await self._variants(chart.pid))
+        return await preview.allowed(chart, await self._cards.of(chart.pid))
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
@@ -315,10 +309,6 @@ class ChartLists:
             self._committed[batch_id] = True
         return True
 
-    async def _variants(self, pid: bytes) -> list[RequestVariant]:
-        cards, consents = await self._cards.of(pid), with_exclusions(await patient_consents(self._ledger(), pid))
-        return variants(cards, by_name=any(names_records(one.terms) for one in consents))
-
 
 def _is_for_organisation(card: ConsentCard) -> bool:
     return card.actor is not None and card.actor.kind == "organisation"
@@ -335,11 +325,8 @@ def _limits_classes(consents: Sequence[Consent], purpose: Purpose) -> bool:
     return any(one.classes is not None or any(part.classes is not None for part in one.exceptions) for one in own)
 
 
-def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:
-    """Map each record's handle to that of its first version."""
-    lineage = Lineage(manifests)
-    pairs = ((ref, lineage.first(ref)) for one in manifests for ref in (one.ref(entry.index) for entry in one.entries))
-    return {record_handle(ref.batch_id, ref.index): record_handle(first.batch_id, first.index) for ref, first in pairs}
+def _terms(request: _Listing) -> RequestTerms:
+    return RequestTerms(request.organisation, request.purpose, NOT_AFTER_MS)
 
 
 def _allowed_part(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:

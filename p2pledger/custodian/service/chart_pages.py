@@ -9,14 +9,15 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from p2pledger.custodian.role_limits import RoleLimits
 from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES
 from p2pledger.fhir.dates import instants
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply, WindowContent
-from p2pledger.vault.summary_wire import Coverage, RecordWindow
+from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply, SummaryPageReply, WindowContent
+from p2pledger.vault.summary_wire import NAMES_MAX, Coverage, RecordWindow
 
 _WEAKEST_FIRST: tuple[Coverage, ...] = ("none", "limited", "full")
 
@@ -83,3 +84,25 @@ def _start_ms(date: str | None) -> float:
     with suppress(InvalidInput):
         return instants(date, "date")[0]
     return -math.inf
+
+
+def windows_within(role: RoleLimits, windows: Sequence[RecordWindow]) -> tuple[RecordWindow, ...]:
+    """Narrow windows to the types that a role may read, so that pages are counted without the others."""
+    narrowed = ((one, tuple(filter(role.allows_type, one.types or sorted(role.types)))) for one in windows)
+    return tuple(replace(one, types=types) if 0 < len(types) <= NAMES_MAX else one for one, types in narrowed)
+
+
+def page_within(role: RoleLimits, page: PageReply) -> PageReply:
+    """Leave out what a role may not read. Another member's vault does not know our limits."""
+    if not (role.types or role.first_month):
+        return page
+    kept = {one.ref for part in page.parts for one in part.records if role.allows(one.resource_type, one.month)}
+    parts = (replace(part, records=tuple(one for one in part.records if one.ref in kept)) for part in page.parts)
+    windows = list[WindowContent]()
+    for window in page.windows:
+        refs = tuple(one for one in window.records if one in kept)
+        has_more = window.has_more and (bool(refs) or not window.records)
+        windows.append(WindowContent(refs, has_more, "limited" if refs and window.coverage != "none" else "none"))
+    if isinstance(page, SummaryPageReply):
+        page = replace(page, origins=tuple(one for one in page.origins if one.ref in kept))
+    return replace(page, parts=tuple(one for one in parts if one.records), windows=tuple(windows))

@@ -1,7 +1,7 @@
 """Find out which classes of records a reader's permissions cover, without looking at any record.
 
-A clinician must be able to tell "no allergies are recorded" from "you may not see the allergies". So the node is asked
-how it would decide requests for imaginary records of each class. The result depends only on the consents, and reveals
+A clinician must be able to tell "no allergies are recorded" from "you may not see the allergies". So the judge
+decides requests for imaginary records of each class. The result depends only on the consents, and reveals
 nothing about which records exist.
 """
 
@@ -12,15 +12,14 @@ from secrets import token_bytes
 from msgspec.structs import replace
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.foresight import cosigned_codes, foresee
-from p2pledger.custodian.service.known_restrictions import KnownRestrictions, binding_consents
-from p2pledger.fhir.compartments import CLASSES
+from p2pledger.custodian.service.reader_judge import ReaderJudge
+from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES
 from p2pledger.fhir.dates import DAY_MS, civil
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant
 from p2pledger.health.consent.denials import is_whole
 from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.restrictions import only_denies
 from p2pledger.primitives.crypto import BoxKey, SigningKey
@@ -49,28 +48,31 @@ class CoverageQuery:
     async def of(self, pid: bytes) -> dict[str, Coverage]:
         """Return the coverage of each class of a patient's records. Raises Unavailable or StoreError."""
         ordinary, sensitive = set[str](), set[str]()
-        known = await KnownRestrictions.of(self.ledger, self.cards, pid, self.reader)
-        may_exclude, unknown = await self._may_exclude_records(pid), (token_bytes(16),)
+        judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader, self.colleague)
+        may_exclude, unknown = self._may_exclude_records(judge.held), (token_bytes(16),)
         for card in (None, *await self.cards.of(pid)):
             probes = self._probes(pid, card)
-            ordinary |= await self._allowed(probes, known)
+            ordinary |= await self._allowed(probes, judge)
             if may_exclude:  # One excluded visit denies every request that does not declare its visits.
                 declared = [_declared(one, self.ledger.time.now_ms(), unknown) for one in probes]
-                ordinary |= await self._allowed(declared, known)
+                ordinary |= await self._allowed(declared, judge)
                 continue
             # Only a permission for all labels and compartments covers ones that nobody knows.
             wide = [replace(one, labels=unknown, compartments=unknown) for one in probes]
-            sensitive |= await self._allowed(wide, known)
+            sensitive |= await self._allowed(wide, judge)
+        if any(name not in sensitive for related in RELATED_CLASSES.values() for name in related):
+            sensitive.discard("other")
         return {
             name: "none" if name not in ordinary else "full" if name in sensitive else "limited" for name in CLASSES
         }
 
     async def cosigners(self, pid: bytes, candidates: Sequence[AccountKey]) -> CosignersReply:
         """Return what policies close to the reader alone, and which candidates' signatures would open some of it."""
-        refused = await self._refused_by_policies(pid)
+        judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader)
+        refused = await self._refused_by_policies(judge)
         helpful, opened = list[AccountKey](), list[AccessRequest]()
         for candidate in candidates if refused else ():
-            codes = await cosigned_codes(self.ledger, self.reader, refused, candidate)
+            codes = [one.code for one in await judge.with_colleague(candidate).decide(refused)]
             if Code.OK in codes:
                 helpful.append(candidate)
                 opened += (one for one, code in zip(refused, codes, strict=True) if code == Code.OK)
@@ -79,9 +81,9 @@ class CoverageQuery:
         is_sensitive = all(one.labels for one in opened or refused)
         return CosignersReply("sensitive" if is_sensitive else "ordinary", tuple(helpful))
 
-    async def _refused_by_policies(self, pid: bytes) -> list[AccessRequest]:
+    async def _refused_by_policies(self, judge: ReaderJudge) -> list[AccessRequest]:
         """Return requests for imaginary records that the consents allow, but that no basis gets past the policies."""
-        held, now_ms = await patient_consents(self.ledger, pid, ()), self.ledger.time.now_ms()
+        held, pid, now_ms = judge.held, judge.held.pid, self.ledger.time.now_ms()
         if not held.has_policies or self.purpose == "BTG":
             return []
         unknown, cards = (token_bytes(16),), await self.cards.of(pid)
@@ -92,9 +94,8 @@ class CoverageQuery:
                 ordinary = {_within(terms, _declared(one, now_ms, unknown)) for one in self._probes(pid, card)}
                 labels = unknown if terms.labels is None else terms.labels
                 probes += {*ordinary, *(replace(one, labels=labels) for one in ordinary)}
-        known = await KnownRestrictions.of(self.ledger, self.cards, pid, self.reader)
-        decided = zip(probes, await foresee(self.ledger, self.reader, probes), strict=True)
-        codes = [(probe, one.code) for probe, one in decided if not (known and known.forbid(probe, one.consent_id))]
+        decided = zip(probes, await judge.decide(probes), strict=True)
+        codes = [(probe, one.code) for probe, one in decided if not judge.is_restricted_here(probe)]
         allowed = {_records_of(probe) for probe, code in codes if code == Code.OK}
         return [probe for probe, code in codes if code == Code.E_POLICY and _records_of(probe) not in allowed]
 
@@ -117,19 +118,11 @@ class CoverageQuery:
             for name in CLASSES
         ]
 
-    async def _allowed(self, probes: list[AccessRequest], known: KnownRestrictions | None) -> set[str]:
-        decisions = await foresee(self.ledger, self.reader, probes, self.colleague)
-        # An emergency request gets its cosigner later.
-        allowing = (Code.OK, Code.E_COSIGNERS) if self.purpose == "BTG" else (Code.OK,)
-        return {
-            name
-            for name, probe, one in zip(CLASSES, probes, decisions, strict=True)
-            if one.code in allowing and not (known is not None and known.forbid(probe, one.consent_id))
-        }
+    async def _allowed(self, probes: list[AccessRequest], judge: ReaderJudge) -> set[str]:
+        return {name for name, one in zip(CLASSES, await judge.decide(probes), strict=True) if not one.code}
 
-    async def _may_exclude_records(self, pid: bytes) -> bool:
+    def _may_exclude_records(self, held: PatientConsents) -> bool:
         """Return whether records could be missing that no probe stands for: excepted ones, or those of a duplicate."""
-        held = await binding_consents(self.ledger, self.cards.tables, pid)
         if held.has_policies and self.purpose != "BTG":  # A policy can allow the probes and deny a real request.
             return True
         terms = [one.terms for one in with_exclusions(held) if one.revoked is None and self.purpose != "BTG"]

@@ -7,6 +7,8 @@ from typing import TypeAlias, assert_never
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.console_key import console_key
+from p2pledger.custodian.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
 from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
@@ -18,7 +20,6 @@ from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.consent_explanations import ConsentExplainer
-from p2pledger.custodian.service.consent_lookup import ConsentLookup
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
@@ -26,7 +27,7 @@ from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
-from p2pledger.custodian.service.known_restrictions import RestrictedJudge
+from p2pledger.custodian.service.judge_requests import JudgeRequests
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.patient_notes import PatientNotes
 from p2pledger.custodian.service.patient_rights import RightsRequests
@@ -36,6 +37,8 @@ from p2pledger.custodian.service.proxy_changes import ProxyChanges
 from p2pledger.custodian.service.proxy_requests import ProxyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
 from p2pledger.custodian.service.record_ids import RecordIds
+from p2pledger.custodian.service.release_judge import ReleaseJudge
+from p2pledger.custodian.service.request_rules import Senders, node_request, patient_in, refusal, rule_for
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
@@ -45,10 +48,9 @@ from p2pledger.health.consent import older_form
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
-from p2pledger.health_wire.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
+from p2pledger.health_wire.api import ConsentsReply, GetConsents
 from p2pledger.health_wire.dry_run_api import CheckPolicies
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, Shape, decode, encode
+from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.own_records import patient_with_key
@@ -122,6 +124,7 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
+from p2pledger.vault.judge_wire import DescribeCopy, GetChartNames, GetListedReader, JudgeRequest
 from p2pledger.vault.naming_wire import CheckNaming, KeyNames, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
@@ -134,11 +137,6 @@ from p2pledger.vault.portal_wire import (
     SpareKeysReply,
 )
 from p2pledger.vault.privacy_wire import (
-    Complain,
-    ExplainLines,
-    GetScope,
-    KeepErasureLetter,
-    KeepStaffNames,
     PrivacyRequest,
 )
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
@@ -150,16 +148,9 @@ from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
 from p2pledger.vault.wire import Answer, Done
-from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import OrganisationWallet
 
-_AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetErasures | GetGuardians | CheckPolicies
-_ABOUT_PATIENTS: Shape[_AboutPatients] = Shape(_AboutPatients)
-
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners
-
-_NOBODY = Bytes16(bytes(16))
-"""A dummy pid that no patient has."""
 
 
 class CustodianDispatcher:
@@ -193,10 +184,12 @@ class CustodianDispatcher:
         label_files = LabelFiles(labels, tables, tables.local)
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, label_files)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
-        self._lists = ChartLists(ledger, vault, self._cards)
+        self._lists = ChartLists(ledger, vault, self._cards, custodian)
         self.record_ids = RecordIds(tables, vault, self._lists)
         self._readers = ReaderDirectory(ledger)
-        self._details, self._consents = AccessDetails(tables), ConsentLookup()
+        self._details, self._vault = AccessDetails(tables), vault
+        self._console = console_key(custodian).public
+        self._for_judges = JudgeRequests(ledger, wallet, self.patients, self._proposals)
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
         self._explainer = ConsentExplainer(ledger, self._cards, self._notes, vault, custodian)
         self._privacy = PrivacyRequests(tables, ledger, custodian)
@@ -209,43 +202,55 @@ class CustodianDispatcher:
             ledger, custodian, vault, self._cards, self._lists, self.summaries, self.identities
         )
 
-    def restricted(self, judge: Judge) -> Judge:
+    def restricted(self, judge: Judge, caller: Caller | None = None) -> Judge:
         """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
-        return RestrictedJudge(judge, self._ledger, self._cards)
+        is_gateway = caller is not None and caller.gateway in self._own and caller.gateway != self._console
+        return ReleaseJudge(judge, self._ledger, self._cards, self._vault, self._wallet.custodian, not is_gateway)
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
+        if not await self._may_send(caller, request):
+            raise refusal(request)
         if isinstance(request, FetchWalletCopy):
             return WalletCopyReply(await trio.to_thread.run_sync(self._wallet_copies.fetch, request.name))
         if isinstance(request, KeepWalletCopy):
-            return await self._keep_wallet_copy(caller.key, request)
+            return await self._keep_wallet_copy(request)
         if isinstance(request, ProxyRequest):
             return await self._proxies.answer(caller.key, request)
         if isinstance(request, RightsRequest):
             return await self._rights.answer(caller.key, request)
         if isinstance(request, WitnessRequest):
-            if caller.gateway is None:
-                raise Rejected(Code.E_ROLE, "only the staff servers in vault.partners may witness a proxy")
             return await self._proxy_changes.answer(request)
         if isinstance(request, FindSharedIds):
-            if caller.gateway is None:
-                raise Rejected(Code.E_ROLE, "only the gateways in vault.gateways and vault.partners may ask about ids")
             return await self.record_ids.answer(caller.key, request, is_partner=caller.gateway not in self._own)
         return await self._answer_gateway_or_patient(caller, request)
 
-    async def _keep_wallet_copy(self, account: AccountKey, request: KeepWalletCopy) -> Done:
-        patient = await self._patient(request.pid)
-        if patient is None or patient.key != account or patient.is_suspended:
-            raise Rejected(Code.E_ROLE, "only a patient of this organisation may store a wallet copy, with her own key")
+    async def _may_send(self, caller: Caller, request: CustodianRequest) -> bool:
+        """Return whether the caller is among the senders in the request's row of the table."""
+        senders = rule_for(request).senders
+        service = Senders.OWN if caller.gateway in self._own else Senders.PARTNER
+        if Senders.ANYBODY in senders or (caller.gateway is not None and service in senders):
+            return True
+        if (pid := patient_in(request)) is None:
+            return False
+        patient = await self._patient(pid)
+        if Senders.MERGED in senders and patient is not None and patient.key != caller.key:
+            patient = await self._owner_of_duplicate(pid, caller.key)
+        if patient is not None and patient.key == caller.key and not patient.is_suspended:
+            return True
+        return Senders.PROXY in senders and bool(await self._proxies.acting(pid, caller.key, "consent"))
+
+    async def _keep_wallet_copy(self, request: KeepWalletCopy) -> Done:
+        if (patient := await self._patient(request.pid)) is None:
+            raise refusal(request)
         await trio.to_thread.run_sync(self._wallet_copies.keep, patient, request.name, request.sealed)
         return Done()
 
     async def _answer_gateway_or_patient(self, caller: Caller, request: GatewayOrPatientRequest) -> Answer:
         if isinstance(request, DiscoveryRequest):
             return await self._handle_discovery(caller, request)
-        is_for_readers = isinstance(request, _Listing | ListCosigned | CheckCard | KeepSlip | KeepStaffNames)
-        if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
-            await self._require_own(caller.key, request)
+        if isinstance(request, JudgeRequest):
+            return await self._handle_judge(caller, request)
         if isinstance(request, StaffRequest | NamingRequest | RulesRequest):
             return await self._handle_settings(caller, request)
         if isinstance(request, PrivacyRequest):
@@ -272,7 +277,7 @@ class CustodianDispatcher:
                 return await self._chart(request.pid)
             case DescribeChartOf():
                 person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
-                return await self._chart(_NOBODY if person is None else person.pid)
+                return await self._chart(NOBODY if person is None else person.pid)
             case FindPerson():
                 found = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return PersonReply(None, None) if found is None else PersonReply(found.custodian, found.pid)
@@ -309,6 +314,22 @@ class CustodianDispatcher:
                 return await self._handle_proposal(request)
         assert_never(request)
 
+    async def _handle_judge(self, caller: Caller, request: JudgeRequest) -> Answer:
+        match request:
+            case DescribeCopy():
+                return await self._for_judges.copy(caller.gateway or caller.key)
+            case GetChartNames():
+                return await self._for_judges.names(await self._pid_of(request.patient))
+            case GetListedReader():
+                return await self.staff.listed(request.subject)
+        assert_never(request)
+
+    async def _pid_of(self, request: DescribePatient | DescribePatientOf) -> Bytes16:
+        if isinstance(request, DescribePatient):
+            return request.pid
+        person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
+        return NOBODY if person is None else person.pid
+
     async def _handle_settings(self, caller: Caller, request: StaffRequest | NamingRequest | RulesRequest) -> Answer:
         if isinstance(request, StaffRequest):
             return await self.staff.answer(request)
@@ -324,8 +345,6 @@ class CustodianDispatcher:
         return KeyNames(recorded.key_issuer, await self.staff.original_name(request.subject))
 
     async def _handle_discovery(self, caller: Caller, request: DiscoveryRequest) -> Answer:
-        if caller.gateway is None or isinstance(request, KeepEmergencyNote):
-            await self._require_own(caller.key, request)
         match request:
             case FindChart():
                 return await self._discovery.find(caller.key, request)
@@ -417,15 +436,11 @@ class CustodianDispatcher:
         self, request: DescribePatient | DescribePatientOf, form: Callable[[PatientConsents], PatientConsents]
     ) -> ConsentsDescription:
         """Describe a patient. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
-        if isinstance(request, DescribePatient):
-            pid = request.pid
-        else:
-            person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
-            pid = _NOBODY if person is None else person.pid
+        pid = await self._pid_of(request)
         # This order matters: an enrolment stops waiting only after the chain has it.
         is_waiting, is_ours = bool(await self.patients.waiting([pid])), await self._is_ours(pid)
         unconfirmed = await self.patients.unconfirmed_group(pid)  # The same holds for a merge.
-        held, cards = form(await self._consents.of(self._ledger(), pid, unconfirmed)), await self._cards_of(pid)
+        held, cards = form(await own_consents(self._ledger(), pid, unconfirmed)), await self._cards_of(pid)
         if not is_ours and not is_waiting:
             return ConsentsDescription(PatientReply(None))
         merged = tuple((height, _encoded(other)) for height, other in held.merged)
@@ -453,27 +468,9 @@ class CustodianDispatcher:
         await self._proposals.settle(pid)
         return tuple(card.dump() for card in await self._cards.of(pid))
 
-    async def _require_own(self, account: AccountKey, request: CustodianRequest) -> None:
-        """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves.
-
-        A proxy who may consent can make the requests that giving a permission needs.
-        """
-        pid = _patient_in(request)
-        patient = None if pid is None else await self._patient(pid)
-        if isinstance(request, ListDetails) and patient is not None and patient.key != account:
-            patient = await self._owner_of_duplicate(request.pid, account)
-        is_own = patient is not None and patient.key == account and not patient.is_suspended
-        is_for_proxies = isinstance(request, KeepCard | KeepReaderNote | NameEssentials)
-        if not is_own and not (is_for_proxies and pid and await self._proxies.acting(pid, account, "consent")):
-            what = type(request).__name__
-            raise Rejected(
-                Code.E_ROLE,
-                f"{what} is only for this organisation's gateways (vault.gateways), and its patients about themselves",
-            )
-
     async def _owner_of_duplicate(self, pid: bytes, account: AccountKey) -> Identity | None:
         """Return the patient with this key if they may read this duplicate's log, as in `is_duplicate_of`."""
-        status = decode_status(await self._ledger().current(state_keys.patient_status(pid)))
+        status = decode_status(await own_row(self._ledger(), state_keys.patient_status(pid)))
         owners = [merge.pid for merge in status.merged] if status.is_unclaimed else [status.owner]
         found = [await self._patient(one) for one in owners if one is not None]
         return next((one for one in found if one is not None and one.key == account), None)
@@ -496,11 +493,13 @@ class CustodianDispatcher:
         assert_never(request)
 
     async def _forward_to_node(self, request: AskNode) -> NodeReply:
-        asked = _node_request(request)
+        asked = node_request(request)
         if asked.pid is None or not await self._is_ours(asked.pid):
             raise Rejected(Code.E_ROLE, "an organisation can only ask about its own patients")
         if isinstance(asked, GetConsents):  # Subscriptions only compare the list, so policies need not prevent this.
             return NodeReply(encode(ConsentsReply(0, tuple(map(encode, await self._ledger().consents(asked.pid))))))
+        if isinstance(asked, CheckPolicies) and (checks := await check_on_copy(self._ledger(), asked)) is not None:
+            return NodeReply(encode(checks))
         return NodeReply(encode(await self._ledger().ask_unverified(asked, Record)))
 
     async def _is_ours(self, pid: bytes) -> bool:
@@ -508,10 +507,7 @@ class CustodianDispatcher:
 
     async def _patient(self, pid: bytes) -> Identity | None:
         """Return the identity of one of this organisation's patients, or None for any other pid."""
-        data = await self._ledger().current(state_keys.identity(pid))
-        identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
-        is_ours = identity is not None and identity.organisation == self._wallet.organisation
-        return identity if is_ours and identity is not None and identity.kind == "patient" else None
+        return await own_patient(self._ledger(), self._wallet.organisation, pid)
 
 
 def _encoded(held: PatientConsents) -> IdentityConsents:
@@ -522,32 +518,3 @@ def _encoded(held: PatientConsents) -> IdentityConsents:
         tuple(sorted(held.conditional)),
         held.outage_rule,
     )
-
-
-def _node_request(request: AskNode) -> _AboutPatients:
-    return decode(_ABOUT_PATIENTS, request.question, limits.CLIENT_FRAME_BYTES_MAX)
-
-
-def _patient_in(request: CustodianRequest) -> Bytes16 | None:
-    """Return the pid that a request is about, or None if patients may not make this kind of request."""
-    match request:
-        case ListAllowed() | ListVersions() | DescribeChart() | DescribePatient():
-            return request.pid
-        case ListChanged() | DescribeConsents():
-            return _patient_in(request.question)
-        case ListCards() | ListSlips() | ListDetails() | KeepEmergencyNote() | ListPriorities():
-            return request.pid
-        case ListProposed() | ProposeConsent() | ProposeEnd():
-            return request.pid
-        case ExplainLines() | GetScope() | Complain() | KeepErasureLetter():
-            return request.pid
-        case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
-            return request.pid
-        case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials():
-            return request.pid
-        case KeepCard():
-            return Bytes16(ConsentCard.load(request.card).pid)
-        case AskNode():
-            asked = _node_request(request)
-            return None if isinstance(asked, CheckPolicies) else asked.pid
-    return None

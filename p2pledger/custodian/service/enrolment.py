@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_status
+from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.people.naming import NamingChanged, require_server
 from p2pledger.custodian.people.survey import list_systems_once
 from p2pledger.custodian.service.admissions import Admissions
@@ -25,6 +25,8 @@ from p2pledger.custodian.service.enrolment_sender import EnrolmentSender
 from p2pledger.custodian.service.patient_details import PatientRecord
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.custodian.service.patient_merges import MergeRows
+from p2pledger.health import state_keys
+from p2pledger.health.enrolment.status import decode_status
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, StoreError, Unavailable
 from p2pledger.service.jobs import repeat
@@ -137,14 +139,14 @@ class PatientRegistry:
         if pid is None or not patient.merged or not self.sender.has_enrolment:
             return patient.merged
         try:
-            on_chain = [one.pid for one in (await patient_status(self._ledger(), pid)).merged]
+            status = decode_status(await own_row(self._ledger(), state_keys.patient_status(pid)))
         except Unavailable:
             return patient.merged
 
         def names(patients: EnrolmentRows) -> tuple[str, ...]:
             if MergeRows(patients.rows).unconfirmed_group(pid):
                 return patient.merged
-            confirmed = {patients.index.name(system, one) for one in on_chain}
+            confirmed = {patients.index.name(system, one.pid) for one in status.merged}
             return tuple(name for name in patient.merged if name in confirmed)
 
         return await self.read(names)

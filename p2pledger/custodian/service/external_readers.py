@@ -2,24 +2,24 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar, get_args
+from typing import get_args
 
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.deciding_state import copied_chain
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.identity.credentials import Credential
-from p2pledger.health.identity.directory import Identity, KeyOwner, Organisation
+from p2pledger.health.identity.credentials import Credential, credentials_of
+from p2pledger.health.identity.directory import identity_by_key, key_owner
 from p2pledger.health.vocabulary import Role
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
+from p2pledger.judge.readers import reader_with_key
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import NOTHING, StateView
 from p2pledger.vault.custodian_wire import AccessReply, ReaderReply, ShowAccess
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,23 +31,29 @@ class ReaderDirectory:
 
     async def describe(self, account: AccountKey) -> ReaderReply:
         """Return a reader's identity, roles and groups. Raises Rejected with E_UNKNOWN_ACTOR or E_SUSPENDED."""
-        owner = await self._value(state_keys.key_owner(account), KeyOwner)
-        is_person = owner is not None and owner.kind == "identity" and owner.retired is None
-        person = await self._value(state_keys.identity(owner.id), Identity) if owner is not None and is_person else None
-        if person is None or person.kind == "patient":
+        state = await self.rows_about(account)
+        found, person = reader_with_key(account, self.ledger().time.now_ms(), state), identity_by_key(account, state)
+        if found is Code.E_SUSPENDED:
+            raise Rejected(found, "this key's owner or their organisation is suspended")
+        if person is None or found is Code.E_UNKNOWN_ACTOR:
             raise Rejected(Code.E_UNKNOWN_ACTOR, "this key does not belong to a registered reader")
-        employer = await self._value(state_keys.organisation(person.organisation), Organisation)
-        if person.is_suspended or employer is None or not employer.is_active:
-            raise Rejected(Code.E_SUSPENDED, "this key's owner or their organisation is suspended")
-        held = await self.credentials(person.did)
-        groups = [group for one in held for group in one.groups]
+        if isinstance(found, Code):
+            return ReaderReply(person.did, person.organisation, (), (), False)
         return ReaderReply(
-            person.did,
-            person.organisation,
-            tuple(one.role for one in held),
-            tuple(group.handle for group in groups),
-            any(group.is_break_glass for group in groups),
+            found.did, found.organisation, tuple(found.roles), tuple(found.groups), found.may_break_glass
         )
+
+    async def rows_about(self, account: AccountKey) -> StateView:
+        """Return a state with the rows that say whether this key is a reader's."""
+        if (chain := await copied_chain(self.ledger())) is not None:
+            return chain.state
+        state = Overlay(NOTHING)
+        await self._load(state, state_keys.key_owner(account))
+        if (owner := key_owner(account, state)) is not None:
+            await self._load(state, state_keys.identity(owner.id))
+        if (person := identity_by_key(account, state)) is not None and person.kind != "patient":
+            await self._load(state, state_keys.organisation(person.organisation), *_credential_keys(person.did))
+        return state
 
     async def access(self, request: ShowAccess) -> AccessReply:
         """Return an access request and whether it is still allowed.
@@ -72,22 +78,27 @@ class ReaderDirectory:
 
     async def credentials(self, did: bytes) -> list[Credential]:
         """Return a person's currently valid credentials."""
-        found, failures, now_ms = dict[Role, Credential | None](), list[P2PLedgerError](), self.ledger().time.now_ms()
+        chain, asked = await copied_chain(self.ledger()), Overlay(NOTHING)
+        if chain is None:
+            await self._load(asked, *_credential_keys(did))
+        held = credentials_of(did, asked if chain is None else chain.state)
+        return [one for one in held if one.is_valid(self.ledger().time.now_ms())]
 
-        async def look(role: Role) -> None:
+    async def _load(self, state: Overlay, *keys: bytes) -> None:
+        failures = list[P2PLedgerError]()
+
+        async def load(key: bytes) -> None:
             try:
-                found[role] = await self._value(state_keys.credential(did, role), Credential)
+                state.apply({key: await self.ledger().current(key)})
             except P2PLedgerError as error:
                 failures.append(error)
 
         async with trio.open_nursery() as nursery:
-            for role in get_args(Role):
-                nursery.start_soon(look, role)
+            for key in keys:
+                nursery.start_soon(load, key)
         if failures:
             raise failures[0]
-        held = (found[role] for role in get_args(Role))
-        return [one for one in held if one is not None and one.is_valid(now_ms)]
 
-    async def _value(self, key: bytes, kind: type[T]) -> T | None:
-        data = await self.ledger().current(key)
-        return None if data is None else decode(kind, data, limits.STATE_VALUE_BYTES_MAX)
+
+def _credential_keys(did: bytes) -> list[bytes]:
+    return [state_keys.credential(did, role) for role in get_args(Role)]

@@ -14,7 +14,7 @@ from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.known_restrictions import RestrictedJudge
+from p2pledger.custodian.service.release_judge import ReleaseJudge
 from p2pledger.custodian.service.replica_vault import CopiedVault
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.vault_service import Judge, hand_out
@@ -49,7 +49,7 @@ class FailoverReplica:
         """Serve `copies`, using `tables` for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
-        self._lists, self._judge = ChartLists(ledger, self.vault, cards), RestrictedJudge(judge, ledger, cards)
+        self._lists, self._judge = ChartLists(ledger, self.vault, cards), ReleaseJudge(judge, ledger, cards, self.vault)
 
     async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""

@@ -145,6 +145,10 @@ class Proposals:
             if left != kept:
                 await self._keep(pid, left)
 
+    async def unsettled_cards(self, pid: bytes) -> list[ConsentCard]:
+        """Return the consent cards of a patient's proposals, whether or not she has signed them."""
+        return [ConsentCard.load(card) for one in await self._waiting(pid) for card in one.cards]
+
     async def drafts(self, pid: bytes) -> tuple[ProposedConsent, ...]:
         """Return the consents that wait for a patient's signature, each with a new draft transaction to sign."""
         await self.settle(pid)

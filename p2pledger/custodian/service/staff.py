@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.people.account_rows import Account, AccountRows
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.people.staff_records import STAFF, Enrolled
@@ -35,6 +36,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
+from p2pledger.vault.judge_wire import ListedReader
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
     GetStaffEntry,
@@ -61,6 +63,8 @@ REGISTER_WAIT_S = 7.0
 
 After that, the registration is deferred. Gateways wait 10 s for the reply.
 """
+_CHANGE_WAIT_S = 2.5
+"""The same for somebody who is registered, and whom gateways can judge by the list meanwhile."""
 REGISTER_RETRY_S = 2.0
 _DEFERRED_RECHECK_MS = 5_000
 _CREDENTIALS_WAIT_S = 1.5
@@ -100,7 +104,7 @@ class Staff:
         if request.subject in self._waiting and not await self._is_deferred(request.subject):
             self._waiting.pop(request.subject, None)  # Another service has submitted it.
         if request.subject not in self._waiting:
-            with trio.move_on_after(REGISTER_WAIT_S):
+            with trio.move_on_after(REGISTER_WAIT_S if await self._load(request.subject) is None else _CHANGE_WAIT_S):
                 try:
                     return await self._enrol_now(request)
                 except Unavailable as error:
@@ -167,7 +171,7 @@ class Staff:
             if known is None:
                 raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
-                known = await self._suspend(request.subject, known, is_suspended=False)
+                known = await self._resume(request.subject, known)
             until_ms = await self._update_credential(request.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
 
@@ -229,6 +233,17 @@ class Staff:
                 return await self._entry(request.subject)
             case _:
                 assert_never(request)
+
+    async def listed(self, subject: str) -> ListedReader:
+        """Return what the list gives a person, and how the chain is behind it. Raises Rejected(E_ROLE)."""
+        employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
+        groups = StaffCredentials(self.ledger, self.wallet.custodian).groups(employee)
+        until_ms = Millis(employee.until_ms) if employee.until_ms else None
+        if known is None:
+            return ListedReader(employee.role, groups, until_ms, is_pending=True)
+        earlier = None if known.role == employee.role else known.role
+        is_pending = known.is_behind(employee)
+        return ListedReader(employee.role, groups, until_ms, is_pending, earlier, known.is_suspended, known.did)
 
     async def _entry(self, subject: str) -> StaffEntry:
         employee, known = await self._employee(subject, self.ledger().time.now_ms()), await self._load(subject)
@@ -306,9 +321,9 @@ class Staff:
         if before is not None and before.did == person.did:
             return before
         await self._require_own_keys(subject, person.did)
-        if before is not None and not before.is_suspended:
+        if before is not None and await self._is_active(before):
             await trio.to_thread.run_sync(self.tables.put, _REPLACED, {before.did: encode(before)})
-            await self._suspend(subject, before, is_suspended=True)
+            await self._suspend(subject, before)
         try:
             code = (await self.ledger().send(draft.signed(self.wallet.account).transaction().data)).code
         except Rejected as error:
@@ -318,6 +333,8 @@ class Staff:
         if (replaced := await trio.to_thread.run_sync(self.tables.get, _REPLACED, person.did)) is not None:
             person = replace(decode(Enrolled, replaced, ROW_BYTES_MAX), is_suspended=True)
         await self._save(subject, person)
+        if replaced is not None:  # A later suspension of this identity may be one by hand.
+            await trio.to_thread.run_sync(self.tables.delete, _REPLACED, [person.did])
         log.info("staff_enrolled")
         return person
 
@@ -326,8 +343,12 @@ class Staff:
         identity = await self._identity(person)
         return identity is not None and identity.key == person.account
 
+    async def _is_active(self, person: Enrolled) -> bool:
+        identity = await self._identity(person)
+        return identity is not None and not identity.is_suspended
+
     async def _identity(self, person: Enrolled) -> Identity | None:
-        data = await self.ledger().current(state_keys.identity(person.did))
+        data = await own_row(self.ledger(), state_keys.identity(person.did))
         return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
 
     async def _update_credential(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
@@ -381,10 +402,16 @@ class Staff:
         contracts = await trio.to_thread.run_sync(StaffAccounts(self.tables, staff, now_ms).settle)
         for name, data in await trio.to_thread.run_sync(lambda: list(self.tables.all(TABLE))):
             subject = name.decode()
-            employee = contracts.get(subject)
-            if subject in contracts and not decode(Enrolled, data, ROW_BYTES_MAX).is_settled(employee, now_ms):
+            employee, person = contracts.get(subject), decode(Enrolled, data, ROW_BYTES_MAX)
+            if subject in contracts and await self._needs_change(person, employee, now_ms):
                 gone += await self._settle_or_log(subject, employee, now_ms)
         return gone
+
+    async def _needs_change(self, person: Enrolled, employee: ListedPerson | None, now_ms: int) -> bool:
+        """Return whether to update or suspend a person. A suspension by hand must not become ours, which we lift."""
+        if employee is not None and employee.works_at(now_ms):
+            return not person.is_settled(employee, now_ms)
+        return await self._is_active(person)
 
     async def _settle_or_log(self, subject: str, employee: ListedPerson | None, now_ms: int) -> bool:
         try:
@@ -397,25 +424,36 @@ class Staff:
         """Update or suspend one person, and return whether they were suspended."""
         async with self.tables.locks.hold(TABLE, subject.encode()):
             person = await self._load(subject)  # They may have signed in with new keys meanwhile.
-            if person is None or person.is_settled(employee, now_ms):
+            if person is None or not await self._needs_change(person, employee, now_ms):
                 return False
             if employee is not None and employee.works_at(now_ms):
                 await self._update_credential(subject, person, employee, now_ms)
                 return False
-            await self._suspend(subject, person, is_suspended=True)
+            await self._suspend(subject, person)
             return True
 
-    async def _suspend(self, subject: str, person: Enrolled, *, is_suspended: bool) -> Enrolled:
-        operation = IdentitySuspend(person.did) if is_suspended else IdentityResume(person.did)
+    async def _suspend(self, subject: str, person: Enrolled) -> None:
+        # Save first: a suspension that is executed after a timeout would otherwise look like one by hand.
+        await self._save(subject, replace(person, is_suspended=True))
+        if not await self._submit(IdentitySuspend(person.did)):
+            await self._save(subject, person)
+        log.info("staff_suspended")
+
+    async def _resume(self, subject: str, person: Enrolled) -> Enrolled:
+        await self._submit(IdentityResume(person.did))
+        await self._save(subject, resumed := replace(person, is_suspended=False))
+        log.info("staff_resumed")
+        return resumed
+
+    async def _submit(self, operation: IdentitySuspend | IdentityResume) -> bool:
+        """Submit an operation, and return False if somebody has already done the same."""
         try:
             await self.ledger().submit(operation)
         except Refused as error:
-            if error.code is not Code.E_STATE:  # Somebody has already done it manually.
+            if error.code is not Code.E_STATE:
                 raise
-        changed = replace(person, is_suspended=is_suspended)
-        await self._save(subject, changed)
-        log.info("staff_suspended" if is_suspended else "staff_resumed")
-        return changed
+            return False
+        return True
 
 
 def _registration(draft: Draft, wallet: OrganisationWallet) -> IdentityRegister:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.service.staff_list import ListedPerson
 from p2pledger.custodian.service.staff_rows import folded_subject
 from p2pledger.health import state_keys
@@ -74,7 +75,7 @@ class StaffCredentials:
             await self.ledger().submit(CredentialRevoke(Bytes16(did), role))
 
     async def _held(self, did: bytes, role: Role) -> Credential | None:
-        data = await self.ledger().current(state_keys.credential(did, role))
+        data = await own_row(self.ledger(), state_keys.credential(did, role))
         return None if data is None else decode(Credential, data, limits.STATE_VALUE_BYTES_MAX)
 
     def _groups(self, employee: ListedPerson) -> Sequence[Group]:

@@ -85,7 +85,7 @@ class PortalAccess:
         if signed.read.staff is None:
             return await self._for_patient(request.scope, signed)
         async with self._lookups:
-            if signed.account != await self.directory.organisation_key():
+            if signed.account != await self.directory.staff.organisation_key():
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))

@@ -122,7 +122,7 @@ class WriteRoutes:
     async def _require_writer(self, query: RecordQuery) -> None:
         """Refuse somebody who is not on the staff list, or is suspended. The chain does not decide writes."""
         if not query.caller.is_patient:
-            (await self.reads.directory.member(query.caller)).active()
+            await self.reads.directory.member(query.caller)
 
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.

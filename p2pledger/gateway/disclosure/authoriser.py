@@ -47,7 +47,7 @@ class Verdict(Value, frozen=True):
     places: frozenset[int]
     """The records that the chain has allowed, by their positions in the prediction."""
     is_refusal: bool
-    """Whether the chain denied everything despite the prediction, as it does for a suspended reader."""
+    """Whether the chain denied everything despite the prediction, as after a very recent objection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +70,6 @@ class Authoriser:
         if query.caller.is_patient:
             return None
         return await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
-
-    async def lacks_emergency_groups(self, query: RecordQuery) -> bool:
-        """Return whether the caller is breaking the glass while their groups cannot be looked up."""
-        if query.caller.is_patient or query.named_purpose != "BTG":
-            return False
-        return (await self.directory.member(query.caller)).groups.handles is None
 
     async def refuse_chart(self, query: RecordQuery) -> NoReturn:
         """Refuse a search, with the same answer for an unknown patient as for one who has not consented."""
@@ -199,9 +193,8 @@ class Authoriser:
         await self._log_and_refuse(await chart.rules.with_policies(requester, index), requester, index)
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
-        if not rules.needs_groups(requester, index):  # Otherwise the log could deny a reader whom she has allowed.
-            denials = [one for one in rules.plan(requester, index) if not one.should_allow]
-            await self.decisions.log_denials_later(requester, denials)
+        denials = [one for one in rules.plan(requester, index) if not one.should_allow]
+        await self.decisions.log_denials_later(requester, denials)
         await self._wait_and_refuse()
 
     async def _wait_and_refuse(self) -> NoReturn:
@@ -213,7 +206,7 @@ class Authoriser:
     async def decide(self, query: RecordQuery, patient: str, prediction: Prediction, places: Sequence[int]) -> Verdict:
         """Ask the chain to allow the predicted records at these positions. With none, it logs an empty search."""
         requester, chart, index = prediction.requester, prediction.chart, await prediction.index_for(places)
-        outcome = await self._outcome(query, Visit(requester, patient), chart.rules, index)
+        outcome = await self._ask(query, Visit(requester, patient), chart.rules, index)
         basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
         accesses, covers_sensitive = (outcome.access_ids, outcome.leases), chart.rules.opens_all_sensitive(requester)
         return Verdict(
@@ -222,39 +215,21 @@ class Authoriser:
             is_refusal=not outcome.places and bool(chart.rules.predict(requester, index)),
         )
 
-    async def _outcome(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
-        """Ask the chain, and ask again for the records that were denied only because a permission has been revoked.
-
-        The gateway may not have heard of the revocation yet, above all while the custodian service is down. Another
-        permission, or the default policy, may still allow those records.
-        """
-        first = await self._ask(query, visit, rules, index)
-        if not first.has_met_revocation:
-            return first
-        requester = visit.requester
-        denied = (one for one in rules.trials(requester, index) if not one.places <= first.places)
-        ended = {*filter(None, (rules.decide(requester, one.operation).consent_id for one in denied))}
-        rules = rules.without_permissions(ended)
-        left = sorted(rules.predict(requester, index) - first.places)
-        if not ended or not left:
-            return first
-        second = await self._outcome(query, visit, rules, index.at(left))
-        return AccessOutcome(
-            first.places.union(left[at] for at in second.places),
-            second.is_journalled,
-            (*first.access_ids, *second.access_ids),
-            (*first.leases, *second.leases),
-        )
-
     async def _ask(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
         """Cover the records with leases if possible, and otherwise have the chain decide on this answer."""
+        latest = await rules.latest()
+        if _has_nothing_new(latest, rules):  # After a revocation, another permission may still allow the records.
+            rules = await latest.with_policies(visit.requester, index) if latest.held is not rules.held else latest
         if self.leased is not None and self._may_lease(query):
-            leased = await self.leased.leases.cover(visit, rules, index)
+            leased = await self.leased.leases.cover(visit, latest, index)
             if leased is not None:
                 return leased
         began, asked = trio.current_time(), WantedRecords(index, rules.plan(visit.requester, index))
         outcome = await self.accesses.decide(visit.requester, rules, asked, may_wait=query.may_wait)
-        self.timing.record(trio.current_time() - began)
+        if outcome.is_repeated:  # It must take as long as the refusal of an unknown patient.
+            await self.timing.wait()
+        else:
+            self.timing.record(trio.current_time() - began)
         return outcome
 
     def _visit(self, query: RecordQuery, requester: Requester | None, patient: str) -> Visit | None:
@@ -266,3 +241,11 @@ class Authoriser:
         is_eligible = query.may_lease and query.may_wait and query.named_purpose != "BTG" and query.cosigner is None
         is_recorded = query.trail.origin is not None
         return is_eligible and is_recorded and self.leased is not None and self.leased.leases.length_ms > 0
+
+
+def _has_nothing_new(latest: Chart, earlier: Chart) -> bool:
+    """Return whether records that were indexed for a chart's earlier consents have all the handles for its latest."""
+    if latest.held is earlier.held:
+        return True
+    now, before = ({one.terms.consent_id for one in chart.all_scopes} for chart in (latest, earlier))
+    return now <= before

@@ -11,7 +11,7 @@ from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
-from p2pledger.gateway.people.member_directory import Practitioner
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
 from p2pledger.http.errors import Fault, RequestError
@@ -81,11 +81,10 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         "BTG",
         query.ends_ms(for_ms),
         query.reason.encode(),
-        _for_waiting_reader(cosigner) if member.is_waiting or member.groups.is_suspended else cosigner,
+        _for_waiting_reader(cosigner) if member.is_waiting else cosigner,
         is_waiting=member.is_waiting,
         caller=query.caller,
-        is_suspended=member.groups.is_suspended,
-        has_unknown_groups=member.groups.handles is None,
+        queued=member.queued,
     )
 
 

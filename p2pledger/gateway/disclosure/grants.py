@@ -27,7 +27,9 @@ class Basis(Enum):
     OTHER_CUSTODIAN = auto()
     """The chain has allowed the access to another organisation's records, and that organisation keeps their log."""
     LEDGER = auto()
-    """These are a patient's consents or log entries, and the caller is that patient or an auditor."""
+    """These are a patient's consents or log entries, and the caller is that patient."""
+    AUDIT = auto()
+    """The same for a member of staff. Her log records that they have looked, without listing its own entries."""
     PUBLIC = auto()
     """These directory records have no patient and no security label."""
     AUTHOR = auto()
@@ -36,7 +38,7 @@ class Basis(Enum):
     """These records were logged when their export was written, and the consents still allow them."""
 
 
-_LOGGED = (Basis.DECISION, Basis.JOURNAL, Basis.OWN_CHART)
+_LOGGED = (Basis.DECISION, Basis.JOURNAL, Basis.OWN_CHART, Basis.AUDIT)
 _BY_CONSENT = (Basis.DECISION, Basis.JOURNAL, Basis.OTHER_CUSTODIAN, Basis.EXPORTED)
 
 

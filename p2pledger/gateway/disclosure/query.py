@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from typing import get_args
 
 from p2pledger.gateway.disclosure.trail import Trail
-from p2pledger.gateway.errors import NO_SERVICE
-from p2pledger.gateway.people.member_directory import Practitioner
+from p2pledger.gateway.errors import OVER_QUOTA
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.consent.purposes import Purpose
@@ -44,6 +44,11 @@ class RecordQuery:
         """The purpose in the token, or else the one in the header."""
         return self.caller.purpose or self.purpose
 
+    @property
+    def only_reads(self) -> bool:
+        """Whether this is a reader's own read or search, and not one on which a write depends."""
+        return self.may_lease and self.may_share_lookups
+
     def ends_ms(self, for_ms: int) -> int:
         """Return when an access ends. It never outlives the token."""
         return min(self.now_ms + for_ms, int(self.caller.ends_s * 1000))
@@ -59,15 +64,15 @@ class RecordQuery:
     def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
         """Return the identity and purpose for access requests.
 
-        Raise RequestError for an unknown or forbidden purpose, or if the member's groups are unknown.
+        Raise RequestError for an unknown or forbidden purpose, or if the member has used up their quota of refusals.
         """
         role_limits, is_clinical = self.caller.scopes.role_limits, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
         default_purpose = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or default_purpose)
         if purpose is None or purpose == "BTG" or not role_limits.allows_purpose(purpose):
             raise RequestError(_NO_PURPOSE)
-        if member.groups.handles is None:  # Any patient may have excluded one of them.
-            raise RequestError(NO_SERVICE, "the vault service did not say which groups this reader is in")
+        if member.is_over_quota and self.only_reads:  # Later, only an existing patient would give this answer.
+            raise RequestError(OVER_QUOTA)
         ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting
         return Requester(
             member.keys,
@@ -77,5 +82,6 @@ class RecordQuery:
             role_limits=role_limits,
             is_waiting=is_waiting,
             caller=self.caller,
-            is_suspended=member.groups.is_suspended,
+            queued=member.queued,
+            is_over_quota=member.is_over_quota,
         )

@@ -11,14 +11,15 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.break_glass import NO_SECOND_SIGNATURE, has_fresh_factor, requester_for
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NO_LEDGER, NOT_ENROLLED
+from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.directory import PeopleDirectory
-from p2pledger.gateway.people.member_directory import Practitioner
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.http.auth.scopes import SmartScope
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.wallet.keyring import PersonKeys
 
 BAD_COSIGNER = Fault(
     403,
@@ -75,19 +76,20 @@ async def _with_colleague(
     try:
         member = await directory.member(colleague)
     except RequestError as failure:
-        raise RequestError(BAD_COSIGNER if failure.fault is NOT_ENROLLED else failure.fault) from failure
+        raise RequestError(BAD_COSIGNER if failure.fault.status == 403 else failure.fault) from failure
     if member.is_waiting:
         raise RequestError(NO_LEDGER)
+    keys = member.keys
+    return replace(requester, cosigner=colleague_cosigner(keys), colleague=keys.account, colleague_signing=keys.signing)
+
+
+def colleague_cosigner(keys: PersonKeys) -> Cosigner:
+    """Return the cosigner who has these keys."""
 
     async def account() -> AccountKey:
-        return member.keys.account
+        return keys.account
 
     async def sign(draft: Draft, _: AccessStatement | None) -> Draft:
-        return draft.signed(member.keys.signing)
+        return draft.signed(keys.signing)
 
-    return replace(
-        requester,
-        cosigner=Cosigner(account, sign),
-        colleague=member.keys.account,
-        colleague_signing=member.keys.signing,
-    )
+    return Cosigner(account, sign)

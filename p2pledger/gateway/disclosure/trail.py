@@ -89,7 +89,7 @@ class Trail:
         names: dict[bytes, dict[str, None]] = {one.pid: {} for one in self.grants if one.pid and one.is_logged_here}
         for record in records:
             for grant in record.grants:
-                if grant.pid and grant.is_logged_here:
+                if grant.pid and grant.is_logged_here and grant.basis is not Basis.AUDIT:
                     names[grant.pid][record.name] = None
         search = truncate(entry.search)
         among_others = {one.pid for one in self.grants if entry.may_name_others or one.may_name_others}

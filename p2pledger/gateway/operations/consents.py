@@ -17,7 +17,7 @@ from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.sources.ledger import LedgerRecords
+from p2pledger.gateway.sources.ledger import LedgerRecords, ledger_basis
 from p2pledger.gateway.upstream.charts import in_charts
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.http.auth.scopes import Permission
@@ -127,13 +127,13 @@ class ConsentHandler:
     async def read(self, query: RecordQuery, identifier: str) -> Released:
         """Return one of the consents of the token's patient."""
         await self._token_pid(query)
-        return await self._release_consent(query, str(query.caller.patient), identifier, Basis.LEDGER)
+        return await self._release_consent(query, str(query.caller.patient), identifier, ledger_basis(query))
 
     async def draft(self, query: RecordQuery, identifier: str) -> Released:
         """Return the transaction that the token's patient must sign for a proposed consent."""
         pid = await self._token_pid(query)
         draft = (await self._find_proposal(pid, identifier)).draft.encode()
-        return await gate.release_document(query, LogEntry("operation"), Grant(Basis.LEDGER, pid), draft)
+        return await gate.release_document(query, LogEntry("operation"), Grant(ledger_basis(query), pid), draft)
 
     async def _release_consent(self, query: RecordQuery, patient: str, identifier: str, basis: Basis) -> Released:
         pid = await self._pid(query, patient)
@@ -175,7 +175,7 @@ class ConsentHandler:
 
         Raise DENIED if the patient is unknown, or the caller is neither the patient nor a clerk.
         """
-        is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).active().roles
+        is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).reader.roles
         pid = await self.directory.pid(patient) if is_theirs and query.is_about(patient) else None
         if pid is None:
             raise RequestError(DENIED)

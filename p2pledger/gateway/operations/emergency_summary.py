@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.break_glass import NOT_REGISTERED_YET, refusal, requester_for
-from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.decisions import Decisions, judged_without_quorum
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -65,7 +65,7 @@ class EmergencySummaries:
             grant, content = await self._open_with_decision(requester, pid, requests)
         except (Unavailable, PeerFault, RequestError) as failure:
             is_outage = not isinstance(failure, RequestError) or failure.fault is NO_LEDGER
-            if not (is_outage and any(one.should_allow and not one.needs_chain for one in requests)):
+            if not (is_outage and (await judged_without_quorum(requests[0], requester)).should_allow):
                 raise
             grant = Grant(Basis.JOURNAL, pid, requester.purpose)
             content = await self._open_offline(query, requester, pid, prepared)
@@ -102,7 +102,7 @@ class EmergencySummaries:
         except Rejected as error:
             if error.code is Code.E_OFFLINE_UNANCHORED:
                 return None
-            if error.code is Code.E_ROLE and (requester.is_waiting or requester.is_suspended):
+            if error.code is Code.E_ROLE and requester.is_waiting:
                 raise RequestError(NOT_REGISTERED_YET) from error
             raise (RequestError(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
 

@@ -259,7 +259,7 @@ class Exports:
     async def download(self, query: RecordQuery, job: str, name: str) -> Download:
         """Return the lines of a file that the reader may see now."""
         if not query.caller.is_patient:  # The chain decided the export, but is not asked about a download.
-            (await self._directory.member(query.caller)).active()
+            await self._directory.member(query.caller)
         manifest = await self._manifest(job, await trio.to_thread.run_sync(self.files.state, owner_of(query), job))
         file = None if manifest is None else next((one for one in manifest.files if one.name == name), None)
         if manifest is None or file is None:

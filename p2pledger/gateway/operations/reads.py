@@ -21,7 +21,7 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.page_orders import PageOrders
 from p2pledger.gateway.search.paging import WHOLE, Parameters
-from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid
+from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid, ledger_basis
 from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
@@ -89,7 +89,7 @@ class Reads:
             LedgerRecords(self.directory.custodian, self.directory.ledger),
         )
         report = await ledger.accounting(query, pid, await self.directory.chart(pid))
-        return await gate.release_document(query, LogEntry("operation"), Grant(Basis.LEDGER, pid), report)
+        return await gate.release_document(query, LogEntry("operation"), Grant(ledger_basis(query), pid), report)
 
     async def identifiers(self, query: RecordQuery, source: str, systems: Collection[str]) -> Released:
         """List a patient's other identifiers in these systems, or in all. A hidden patient appears unknown."""

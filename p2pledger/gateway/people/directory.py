@@ -4,7 +4,7 @@ from typing import Protocol
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.people.member_directory import Practitioner
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.http.auth.tokens import Bearer

@@ -57,6 +57,10 @@ class StaffKeys:
         """Return the keys of the gateway's store."""
         return StoreKeys.derive(self._derived("store"), "gateway")
 
+    def copy_secret(self) -> bytes:
+        """Return the secret of the gateway's copies of the state."""
+        return self._derived("state copy")
+
     def _derived(self, *names: str) -> bytes:
         return blake2b(encode(names), key=self._secret, digest_size=32, person=b"p2pl/staff/1").digest()
 

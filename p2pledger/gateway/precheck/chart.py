@@ -1,11 +1,10 @@
 """Predict which records the chain will let a reader see, and build the access requests for them.
 
-The contract's own `decide` evaluates the requests that `records.request_search` tries. Records that are allowed
-together go into one request, so usually only one is sent. The prediction grants nothing: only the chain's decision
-does.
+The judge (`p2pledger/judge`) decides the requests that `records.request_search` tries. Records that are allowed
+together go into one request, so usually only one is sent.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -13,20 +12,20 @@ from msgspec import structs
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
-from p2pledger.gateway.errors import GROUPS_UNKNOWN
-from p2pledger.gateway.precheck.policies import ChartPolicies
+from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Consent, ConsentGrant, PolicyException
+from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext
-from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
+from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.reach import ReachQuery
-from p2pledger.health.policies.conditions import used_up
-from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.http.errors import RequestError
+from p2pledger.judge.chain_judge import AskedChain, Case
+from p2pledger.judge.patient_judge import PatientJudge
+from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.codec import Value
-from p2pledger.primitives.errors import Code, InvalidInput
+from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for
@@ -56,10 +55,10 @@ class Request:
     """For emergency access, the statement that discloses the reason behind the request's commitment."""
     is_early: bool = False
     """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
-    governed_by: "Chart | None" = None
-    """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
-    needs_chain: bool = False
-    """Whether the reader is suspended or the consents are stale, so that only the chain can allow the request."""
+    chart: "Chart | None" = None
+    """The chart that judges it once more, before anything is shown without the chain."""
+    cause: Hashable = None
+    """Why it should be denied. Refusals with the same cause are logged once."""
 
 
 class NamedByConsents(Value, frozen=True):
@@ -94,78 +93,84 @@ class Chart:
     """The state that decides access to one patient's records: consents, cards, merges and policies."""
 
     chain: ChainId
-    forecast: Forecast
+    judge: PatientJudge
     cards: Sequence[ConsentCard]
     """The consent cards that the organisation has received. Without its card, a reader cannot prove that a consent
     names them.
     """
-    setting: EvaluationContext
     scopes: Sequence[Consent]
     """The consents in the form that tells which handles records need: see `older_form.with_exclusions`."""
+    now_ms: Callable[[], int]
+    load: Callable[[], Awaitable["Chart"]]
+    """Returns the same patient's chart as it is now."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
-    policies: ChartPolicies | None = None
-    """None if no policy or condition applies. What policies refuse is known only after `with_policies`."""
-    is_stale: bool = False
-    """Whether the consents come from a cache, so that only the chain can allow a request."""
-
-    @staticmethod
-    def of(
-        chain: ChainId,
-        held: PatientConsents,
-        cards: Sequence[ConsentCard],
-        setting: EvaluationContext,
-        merged_names: Sequence[ActorOpening] = (),
-    ) -> "Chart":
-        """Prepare the decisions about a patient who is on the chain, and to whom no policy applies."""
-        forecast = Forecast.of(held, [*(card.actor for card in cards if card.actor is not None), *merged_names])
-        return Chart(chain, forecast, cards, setting, with_exclusions(held))
 
     @property
     def held(self) -> PatientConsents:
-        return self.forecast.rule.held
+        return self.judge.rule.held
 
     @property
     def consents(self) -> Sequence[Consent]:
         return self.held.consents
 
-    def without_permissions(self, ids: Collection[bytes]) -> "Chart":
-        """Return a copy of this chart in which these consents permit nothing. What they deny stays denied."""
-        held = replace(self.held, consents=used_up(self.consents, ids))
-        return replace(self, forecast=Forecast.of(held, self.forecast.rule.openings))
+    @property
+    def setting(self) -> EvaluationContext:
+        return self.judge.setting
+
+    def at_present(self) -> "Chart":
+        """Return the same state, judged at the present time."""
+        return replace(self, judge=self.judge.at(self.now_ms()))
+
+    async def latest(self) -> "Chart":
+        """Return this chart with all that our node had executed a second ago. Raises Unavailable."""
+        if await self.judge.chain.is_current():
+            return self.at_present()
+        return (await self.load()).with_leased(self.judge.leased)
+
+    def with_leased(self, cases: frozenset[Case]) -> "Chart":
+        """Return this chart for a reader whose leases the policies have admitted in these cases."""
+        return replace(self, judge=replace(self.judge, leased=cases))
 
     async def with_policies(self, requester: Requester, index: ChartIndex) -> "Chart":
-        """Return a copy of this chart that knows which of these records the policies refuse. Raises NO_LEDGER."""
+        """Have a node say which of these records the policies refuse, if there is no copy. Raises NO_LEDGER."""
         chart = self
-        while (known := chart.policies) is not None and requester.purpose != "BTG":
-            # How many of the records the answer will have is not known yet, so limits on that are left to the chain.
-            probes = [structs.replace(one.operation, n_records=1) for one in chart.trials(requester, index)]
-            probes = [one for one in probes if chart.case_of(requester, one) not in known.leased]
+        while isinstance(asked := chart.judge.chain, AskedChain) and self._has_policies(requester):
+            probes = [_for_one_record(one.operation) for one in chart.trials(requester, index)]
+            probes = [one for one in probes if chart.case_of(requester, one) not in chart.judge.leased]
             checks = zip(probes, await chart.check(requester, probes), strict=True)
             refused = {chart.case_of(requester, one) for one, check in checks if check.code != Code.OK}
-            if not refused:
+            if refused <= asked.refused:
                 break
-            chart = replace(chart, policies=replace(known, refused=known.refused | refused))  # Try other consents.
+            informed = replace(asked, refused=asked.refused | refused)  # Other consents are tried next.
+            chart = replace(chart, judge=replace(chart.judge, chain=informed))
         return chart
 
     async def is_closed_by_policies(self, requester: Requester, ordinary: ChartIndex) -> bool:
         """Return whether policies refuse the reader under every consent, whatever records the patient has."""
-        if self.policies is None or self.policies.leased or requester.purpose == "BTG":
+        if not self._has_policies(requester) or self.judge.leased:
             return False
-        probes = [one.operation for one in self.trials(requester, ordinary)]
+        probes, who = (
+            [one.operation for one in self._search(requester, ordinary, self.judge.by_consents)],
+            requester.applicant,
+        )
         for card in (None, *self.cards):  # A narrow consent does not cover the ordinary record.
             request = _unsigned(requester, ordinary, RequestVariant(card))
             meant = (one.terms for one in self.consents if card is None or card.consent_id == one.terms.consent_id)
-            probes += (probe for terms in meant if self._allows(requester, probe := _within(terms, request)))
+            probes += (probe for one in meant if not self.judge.by_consents(probe := _within(one, request), who).code)
         return bool(probes) and all(one.code for one in await self.check(requester, probes))
 
     async def check(self, requester: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
-        """Have the organisation's node evaluate these requests, if policies apply to them. Raises NO_LEDGER."""
-        if self.policies is None or requester.purpose == "BTG" or not requests:
+        """Run the policies on exactly these requests, which the consents allow. Raises NO_LEDGER."""
+        if not requests or not self._has_policies(requester):
             return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)
-        reader = None if requester.is_waiting or self.is_waiting else requester.guest_key or requester.keys.account
-        cases = [(one, self.case_of(requester, one)) for one in requests]
-        return await self.policies.check(reader, cases, () if requester.colleague is None else (requester.colleague,))
+        try:
+            return await self.judge.chain.check(requests, requester.applicant, self.setting.time_ms)
+        except (Unavailable, PeerFault) as error:
+            raise RequestError(NO_LEDGER) from error
+
+    def _has_policies(self, requester: Requester) -> bool:
+        return self.judge.has_policies and requester.purpose != "BTG"
 
     def case_of(self, requester: Requester, request: AccessRequest) -> Case:
         """Return the properties of a request that policies can tell apart: its consent, and whether it has labels."""
@@ -178,35 +183,26 @@ class Chart:
         """
         if requester.purpose == "BTG":
             return bool(self.trials(requester, ordinary))
-        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
+        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
         return query.normal().extent != "none" or query.sensitive().extent != "none"
 
     def opens_all_sensitive(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
-        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
-        return self.policies is None and query.sensitive().extent == "all"
+        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
+        return not self.judge.has_policies and query.sensitive().extent == "all"
 
     def opens_everything(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every record. This depends on no record."""
-        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
+        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
         return self.opens_all_sensitive(requester) and query.normal().extent == "all"
 
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.
 
-        If there are none, return one request, so that its denial is logged. Raises GROUPS_UNKNOWN.
+        If there are none, return one request, so that its denial is logged.
         """
-        if self.needs_groups(requester, index):
-            raise RequestError(GROUPS_UNKNOWN)
         allowed = [self._sign(requester, index, one) for one in self.trials(requester, index)]
         return allowed or [self._denial(requester, index)]
-
-    def needs_groups(self, requester: Requester, index: ChartIndex) -> bool:
-        """Return whether a reader's groups are unknown, and only membership of one could allow these records."""
-        if not requester.has_unknown_groups or self.trials(requester, index):
-            return False
-        groups = tuple(card.actor.handle for card in self.cards if card.actor and card.actor.kind == "group")
-        return bool(self.trials(replace(requester, reader=structs.replace(requester.reader, groups=groups)), index))
 
     def predict(self, requester: Requester, index: ChartIndex) -> frozenset[int]:
         """Return the positions of the records that the chain should allow."""
@@ -214,14 +210,19 @@ class Chart:
 
     def trials(self, requester: Requester, index: ChartIndex) -> list[Trial]:
         """Return as few unsigned requests as possible for all the records that the chain should allow."""
-        allowed = dict[tuple[int, ...], Trial]()
+        return self._search(requester, index, self._decide)
+
+    def _search(
+        self, requester: Requester, index: ChartIndex, decide: Callable[[AccessRequest, Applicant], Decision]
+    ) -> list[Trial]:
+        allowed, who = dict[tuple[int, ...], Trial](), requester.applicant
 
         def is_allowed(group: RecordGroup) -> bool:
             try:
                 operation = _unsigned(requester, index.at(group.places), group.variant)
             except InvalidInput:
                 return False
-            if is_ok := self._allows(requester, operation):
+            if is_ok := decide(operation, who).code is Code.OK:
                 allowed[group.places] = Trial(operation, frozenset(group.places), group.variant)
             return is_ok
 
@@ -233,13 +234,10 @@ class Chart:
 
     def _denial(self, requester: Requester, index: ChartIndex) -> Request:
         """Return a request that the chain will deny, if possible for the true reason."""
-        if self.policies is not None and (by_consents := replace(self, policies=None).trials(requester, index)):
+        if self.judge.has_policies and (by_consents := self._search(requester, index, self.judge.by_consents)):
             return self._sign(requester, index, by_consents[0])  # The log then names the policy.
-        # The chain knows neither the restrictions that follow a review, nor a merge that has yet to be sent.
-        known = [(height, other) for height, other in self.held.merged if height != AFTER_EVERY_BLOCK]
-        chain = self.forecast if known == [*self.held.merged] else Forecast.of(replace(self.held, merged=known), ())
         tried = list(self._refusable(requester, index))
-        decided = [(one, chain.on_chain(one.operation, requester.reader, self.setting)) for one in tried]
+        decided = [(one, self.judge.on_chain(one.operation, requester.applicant)) for one in tried]
         ours = {self.decide(requester, one.operation).consent_id for one in tried}
         trial, decision = min(decided, key=lambda pair: _obscurity(pair[1], ours))
         request = self._sign(requester, index, trial)
@@ -256,7 +254,7 @@ class Chart:
         yield plain
         yield from (self._telling(requester, index, card) for card in self.cards)
         if not self.held.enforces_restrictions and requester.purpose != "BTG":
-            for denial in self.forecast.rule.against(plain.operation, requester.reader, self.setting.time_ms):
+            for denial in self.judge.rule.against(plain.operation, requester.reader, self.setting.time_ms):
                 yield structs.replace(plain, operation=structs.replace(plain.operation, basis=denial.id))
 
     def _telling(self, requester: Requester, index: ChartIndex, card: ConsentCard | None) -> Trial:
@@ -266,7 +264,7 @@ class Chart:
         """
         plain = RequestVariant(card)
         trials = [Trial(_unsigned(requester, index, plain), frozenset(), plain)]
-        if len({one.id for one in self.forecast.rule.denials if not one.is_total}) > 1:
+        if len({one.id for one in self.judge.rule.denials if not one.is_total}) > 1:
             for variant in (RequestVariant(card, declared=True), RequestVariant(card, declared=True, by_name=True)):
                 with suppress(InvalidInput):  # It would declare too much.
                     trials.append(Trial(_unsigned(requester, index, variant), frozenset(), variant))
@@ -288,23 +286,27 @@ class Chart:
         )
         operation = structs.replace(operation, basis=trial.operation.basis)
         statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
-        governed_by = None if self.policies is None else self
-        should_allow = bool(trial.places) and self._allows(requester, operation)
-        needs_chain = should_allow and (requester.is_suspended or self.is_stale)
-        return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
-
-    def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
-        return self.decide(requester, operation).code is Code.OK
+        decision = self.decide(requester, operation)
+        should_allow = bool(trial.places) and decision.code is Code.OK
+        places = trial.places if should_allow else frozenset()
+        return Request(operation, places, should_allow, statement, self.is_waiting, self, decision)
 
     def decide(self, requester: Requester, operation: AccessRequest) -> Decision:
-        """Return the decision that the chain should make on a request, signed or not."""
-        refused = () if self.policies is None else self.policies.refused
-        return self.forecast.decide(operation, requester.reader, self.setting, refused)
+        """Decide a request, signed or not. A policy's limit on the number of records is left to `check`."""
+        return self._decide(operation, requester.applicant)
+
+    def _decide(self, operation: AccessRequest, who: Applicant) -> Decision:
+        return self.judge.decide(_for_one_record(operation) if self.judge.has_policies else operation, who)
 
     @property
     def all_scopes(self) -> list[Consent]:
         """Like `scopes`, with those of the merged identities."""
         return [*self.scopes, *(one for _, other in self.held.merged for one in with_exclusions(other))]
+
+
+def _for_one_record(request: AccessRequest) -> AccessRequest:
+    """Return a request as policies should see it while the number of records in the answer is not known yet."""
+    return structs.replace(request, n_records=1, scope_commit=b"\xff" * 32)
 
 
 def _obscurity(decision: Decision, causes: Collection[bytes | None]) -> tuple[bool, ...]:

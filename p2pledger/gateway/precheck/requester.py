@@ -9,6 +9,7 @@ from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.http.auth.tokens import Bearer
+from p2pledger.judge.readers import Applicant, QueuedReader
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import PersonKeys
@@ -47,7 +48,11 @@ class Requester:
     """The key of the colleague who signs too, whose roles policies can ask for."""
     colleague_signing: SigningKey | None = None
     """That colleague's signing key, unless the reader is another member's."""
-    is_suspended: bool = False
-    """Whether the chain was last seen to have suspended the reader, so that only it can allow a request."""
-    has_unknown_groups: bool = False
-    """Whether `reader` lacks the groups because they could not be looked up. Only possible when the glass is broken."""
+    queued: QueuedReader | None = None
+    """The reader's entry in the staff list, while it waits for the chain."""
+    is_over_quota: bool = False
+
+    @property
+    def applicant(self) -> Applicant:
+        """The signers of this reader's requests, as the judge takes them."""
+        return Applicant(self.guest_key or self.keys.account, self.reader, self.colleague, self.queued)

@@ -95,13 +95,19 @@ async def search_ledger(
     records = LedgerRecords(directory.custodian, directory.ledger)
     items = await records.of_type(query, resource_type, patient, pid, await directory.chart(pid))
     found = search.results(items, lambda item: item.resource)
-    return gate.select_granted(query, Grant(Basis.LEDGER, pid).for_records(found, patient), part)
+    grant = Grant(ledger_basis(query), pid)
+    return gate.select_granted(query, grant.for_records(found, patient), part, [grant])
+
+
+def ledger_basis(query: RecordQuery) -> Basis:
+    """Return the basis on which the caller reads a patient's log or consents."""
+    return Basis.LEDGER if query.caller.is_patient else Basis.AUDIT
 
 
 async def authorised_pid(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:
     """Return the patient's pid. Raise DENIED for everybody but the patient and the organisation's auditors."""
     pid = await directory.pid(patient)
-    is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).active().roles
+    is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).reader.roles
     if pid is None or not is_theirs or not query.is_about(patient):
         raise RequestError(DENIED)
     return pid

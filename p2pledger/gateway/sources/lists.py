@@ -17,12 +17,11 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import SUSPENDED
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.directory import DirectoryRecords
-from p2pledger.gateway.sources.matches import Match, Matcher, Preview, Verdicts, is_allowed, opened
+from p2pledger.gateway.sources.matches import UNDECIDED, Match, Matcher, Preview, Verdicts, is_allowed, opened
 from p2pledger.gateway.sources.withheld import (
     SHARED_WITHHELD,
     UNIDENTIFIED_WITHHELD,
@@ -31,12 +30,17 @@ from p2pledger.gateway.sources.withheld import (
 )
 from p2pledger.gateway.upstream.charts import ChartRecord, place, search_type
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
+from p2pledger.health.consent.purposes import covers
 from p2pledger.http.errors import TOO_MANY, RequestError
 
 Wanted: TypeAlias = Callable[[ExtractedResource], bool]
 """A condition that the server cannot evaluate. It is applied to the server's results before any consent is."""
 TOO_MANY_PATIENTS = replace(
     TOO_MANY, text="This search finds the records of too many patients. Narrow it, for example by location or date."
+)
+ONLY_WITH_PERMISSION = (
+    "A consent to treatment does not cover emergency treatment, so this list may lack patients. Ask with "
+    "Purpose-Of-Use: TREAT to see them."
 )
 
 
@@ -77,20 +81,23 @@ class OverlayLists:
         if part.order is not None:  # Only the first page needs all results.
             keys = {*part.keys, *_following(part).keys}
             items = [item for item in items if name_of(item) in keys]
-        results = await self._results(query, requester, items, parameters)
-        results, verdicts = await self._decided(query, results, part)
+        failures = list[Exception]()  # A write's condition must not miss a match, so it fails as a whole.
+        lists = replace(self, matcher=structs.replace(self.matcher, failures=failures)) if query.only_reads else self
+        results, verdicts = await lists._decided(query, await lists._results(query, requester, items, parameters), part)
+        if failures and (not verdicts or part.count == 0):
+            raise failures[0]
         if not verdicts and part.count is not None:
             await self.matcher.authoriser.timing.wait()
-        if not verdicts and requester.is_suspended:  # An empty list would mislead the reader.
-            raise RequestError(SUSPENDED)
 
         async def open_page(wanted: Sequence[Match | GrantedRecord], _: Sequence[Match | GrantedRecord]) -> Opened:
             granted = opened([one for one in wanted if isinstance(one, Match)], verdicts)
             return Opened([*granted.records, *(x for x in wanted if isinstance(x, GrantedRecord))], granted.grants)
 
         page = await gate.select(query, results.listed, part, open_page)
-        page = page.with_warnings((*found.warnings, *results.warnings))
-        return replace(page, may_tell_total=_is_countable(results.listed, part), spans_charts=True)
+        page = page.with_warnings((*found.warnings, *results.warnings, *[UNDECIDED] * bool(failures)))
+        if covers("ETREAT", requester.purpose):
+            page = page.with_warnings([ONLY_WITH_PERMISSION])
+        return replace(page, may_tell_total=not failures and _is_countable(results.listed, part), spans_charts=True)
 
     async def _decided(self, query: RecordQuery, results: _Results, part: Slice) -> tuple[_Results, Verdicts]:
         """Ask the chain before the page is cut, and leave out what it denies, as after a very recent revocation.

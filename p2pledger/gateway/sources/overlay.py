@@ -20,7 +20,7 @@ from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import GROUPS_UNKNOWN, NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
+from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
@@ -91,16 +91,13 @@ class OverlayReader:
     async def _unless_outage(self, query: RecordQuery, path: Sequence[str]) -> AsyncIterator[None]:
         """Raise a temporary error instead of NOT_FOUND if an outage could be why a record was not found.
 
-        The database might know where the reader has met it, or one of the reader's groups might open it. This must not
-        depend on whether the record exists.
+        The database might know where the reader has met it. This must not depend on whether the record exists.
         """
         try:
             yield
         except RequestError as failure:
             if failure.fault is NOT_FOUND and path[0] in _LOCATED:
                 await self.locator.find(query, "/".join(path[:2]))
-            if failure.fault is NOT_FOUND and await self.authoriser.lacks_emergency_groups(query):
-                raise RequestError(GROUPS_UNKNOWN) from failure
             raise
 
     async def _location(self, query: RecordQuery, item: ExtractedResource) -> Location | None:

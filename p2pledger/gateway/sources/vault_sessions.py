@@ -104,7 +104,6 @@ class _Session:
     """The custodian's hash of everything that the list of records depends on. It changes when the list may have."""
     merged: Sequence[bytes] = ()
     """The identities that the chain has merged with this one."""
-    denied_until_ms: int = 0
     lock: trio.Lock = field(default_factory=trio.Lock)
     checks_begun: int = 0
     last_check: int = 0
@@ -114,9 +113,8 @@ class _Session:
 class VaultSessions:
     """Keeps each reader's current accesses to vault charts, and opens records under them."""
 
-    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions, denial_every_ms: int = 0) -> None:
-        """Log a reader's denial for one chart at most once every `denial_every_ms`."""
-        self._chain, self._ledgers, self._decisions, self._denial_every_ms = chain, ledgers, decisions, denial_every_ms
+    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions) -> None:
+        self._chain, self._ledgers, self._decisions = chain, ledgers, decisions
         self._sessions = LRUCache[_Key, _Session](_SESSIONS_MAX)
         self._cache = LRUCache[RecordRef, SealedRecord](_SEALED_BYTES_MAX, lambda record: len(record.object))
         self._batches, self._holders = ReleaseBatches(), HolderChoice()
@@ -157,11 +155,8 @@ class VaultSessions:
         if is_valid and (listing.only_adds or not (listed or listing.stamp)):
             session.records = await self._with_new_records(requester, session, pid, parts)
         elif not (is_valid and is_same):
-            is_logged = not listed and now_ms < session.denied_until_ms
             session.records, session.until_ms = (), 0
-            if not is_logged:
-                session.records = await self._request_access(requester, pid, custodian, parts, listing)
-                session.denied_until_ms = 0 if listed else now_ms + self._denial_every_ms
+            session.records = await self._request_access(requester, pid, custodian, parts, listing)
             session.until_ms = requester.not_after_ms if session.records else 0
         session.stamp, session.merged = listing.stamp, listing.merged
 
@@ -279,9 +274,10 @@ class VaultSessions:
             card=card,
             reason=requester.reason,
         )
+        cause = None if listing is None else listing.stamp
         if listing is not None and listing.is_restricted_here and card is None:
-            return Request(without_basis(operation), frozenset(), should_allow=False)
-        return Request(operation, frozenset(), False, statement_of(ticket, requester.reason))
+            return Request(without_basis(operation), frozenset(), should_allow=False, cause=cause)
+        return Request(operation, frozenset(), False, statement_of(ticket, requester.reason), cause=cause)
 
     async def open(self, requester: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
         """Decrypt records, verify them against their commitments, and return them in order.
@@ -358,8 +354,8 @@ def _declares_classes(part: RequestableRecords) -> bool:
 def served_part(requester: Requester, part: RequestableRecords) -> RequestableRecords | None:
     """Return the records that the gateway serves to this reader, out of those that the chain would allow.
 
-    A stored Invoice has only the class `other`, and another custodian's consents are not known here. So the types that
-    have related classes are withheld under any limit on classes.
+    The custodian applies the related classes. If it says that it has not, as a failover replica and a service of
+    release 0.4.0 do, the types that have any are withheld with a warning.
     """
     withheld = RELATED_CLASSES if _may_limit_classes(requester, part) and _declares_classes(part) else {}
     allows = requester.role_limits.allows

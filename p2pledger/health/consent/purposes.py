@@ -6,6 +6,7 @@ the glass and clinical trials are all children or grandchildren of treatment. A 
 of them, so the search for a covering ancestor stops at these codes.
 """
 
+from collections.abc import Sequence
 from typing import Final, Literal
 
 Purpose = Literal[
@@ -76,3 +77,8 @@ def covers(granted: Purpose, asked: Purpose) -> bool:
             return False
         code = PARENTS.get(code)
     return False
+
+
+def objected_to(purposes: Sequence[Purpose]) -> tuple[Purpose, ...]:
+    """Return the purposes that a new objection names. One to treatment is also one to emergency treatment."""
+    return (*purposes, "ETREAT") if "TREAT" in purposes and "ETREAT" not in purposes else (*purposes,)

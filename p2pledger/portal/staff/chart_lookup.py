@@ -15,6 +15,7 @@ import trio
 from msgspec import Meta
 from msgspec.structs import replace
 
+from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.people.directory import TypedNumber
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
@@ -292,7 +293,7 @@ class ChartLookup:
         return {"matches": matches, "isComplete": is_all and candidates.is_complete and len(pids) <= _CANDIDATES_MAX}
 
     async def _name_of(self, organisation: bytes) -> str:
-        data = await self.requests.employer.ledger().current(state_keys.organisation(organisation))
+        data = await own_row(self.requests.employer.ledger(), state_keys.organisation(organisation))
         return organisation.hex() if data is None else decode(Organisation, data, STATE_VALUE_BYTES_MAX).name
 
     def query(self, call: ChartCall, colleague: AccountKey | None = None) -> CoverageQuery:

@@ -24,11 +24,12 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.vocabulary import IdentityKind, Role
+from p2pledger.judge.node_feeds import REPLY_S
 from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected
+from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected, Unavailable
 
 TABLE = DEVICES
 APPROVED_MAX = 8
@@ -69,6 +70,10 @@ class StaffDevices:
         """Return the person's device with this key. Raise Rejected(E_ROLE) unless it is approved for this role."""
         for one in await self.of(subject):
             if (one.account, one.role) == (account, role) and one.works_at(self._employer.ledger().time.now_ms()):
+                # An emergency summary must open even with neither a copy of the state nor a node.
+                with trio.move_on_after(REPLY_S * 2), suppress(Unavailable):
+                    if await self._employer.is_suspended(one.did):
+                        raise Rejected(Code.E_SUSPENDED, "this device is suspended")
                 return one
         raise Rejected(Code.E_ROLE, "this device is not approved")
 

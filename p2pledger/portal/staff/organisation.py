@@ -9,14 +9,18 @@ from urllib.parse import quote
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.deciding_state import copied_chain, own_row
 from p2pledger.custodian.people.directory import Candidate, PatientDirectory, TypedNumber, only_one
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
+from p2pledger.custodian.role_limits import RoleLimits, stored_role_limits
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_file import StaffListReader
 from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
+from p2pledger.health.vocabulary import Role
 from p2pledger.http.portal_wire import ENROL_TARGET, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.judge.chain_judge import CURRENT_S
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.staff.errors import Outage
@@ -73,8 +77,19 @@ class Employer:
 
     async def identity(self, did: bytes) -> Identity | None:
         """Return the identity with this did according to the organisation's own node, or None."""
-        data = await self.ledger().current(state_keys.identity(did))
+        chain, key = await copied_chain(self.ledger()), state_keys.identity(did)
+        data = (None if chain is None else chain.state.get(key)) or await self.ledger().current(key)
         return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+
+    async def is_suspended(self, did: bytes) -> bool:
+        """Return whether the chain has suspended one of our staff's identities. Raises Unavailable."""
+        data = await own_row(self.ledger(), state_keys.identity(did), CURRENT_S)
+        return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).is_suspended
+
+    async def role_limits(self, subject: str, role: Role) -> RoleLimits:
+        """Return the limits within which a person may ask for records. Raises StoreError."""
+        table = await trio.to_thread.run_sync(stored_role_limits, self.tables)
+        return table.for_reader(subject, [role], self.ledger().time.now_ms())
 
     @property
     def directory(self) -> PatientDirectory:

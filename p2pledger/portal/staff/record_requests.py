@@ -31,7 +31,7 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.client import RequestableRecords
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.people.staff_records import StaffDevice
-from p2pledger.custodian.service.chart_pages import page_of
+from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import RecordRef
@@ -125,7 +125,11 @@ class RecordRequests:
         form = await browser.receive(RecordRequestForm)
         emergency = Emergency(person.subject, form.account, form.patient)
         is_watching = form.only == () and form.purpose == "BTG" and await self.emergencies.has(emergency)
-        await self.require_entitled(person, form.account, form.purpose, form.reason, needs_factor=not is_watching)
+        device = await self.require_entitled(
+            person, form.account, form.purpose, form.reason, needs_factor=not is_watching
+        )
+        role = await self.employer.role_limits(person.subject, device.role)
+        form = replace(form, windows=windows_within(role, form.windows))
         patient = await self.employer.patient(form.patient)
         confirmation = await self.confirmation_for(person, form, patient.did)
         signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation)
@@ -134,7 +138,7 @@ class RecordRequests:
             async with self.connect_to_vault(patient.organisation) as vault:
                 in_progress = _RequestInProgress(self, signer, vault, await signer.hello(vault), form, patient)
                 if (page := await list_records(in_progress)) is not None:
-                    await in_progress.run(page)
+                    await in_progress.run(page_within(role, page))
                     if form.purpose == "BTG" and form.only is None:
                         await self.emergencies.add(emergency)
                     await in_progress.report_need(person)
@@ -173,6 +177,8 @@ class RecordRequests:
                 raise FactorNeeded
         elif reason is not None:
             raise InvalidInput("only an emergency has a written reason")
+        elif not (await self.employer.role_limits(person.subject, employee.role)).allows_purpose(purpose):
+            raise Rejected(Code.E_ROLE, "your role may not ask for records for this purpose")
         return await self.devices.require_approved(person.subject, account, employee.role)
 
 

@@ -20,8 +20,8 @@ from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S, ope
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import NOT_ENROLLED
-from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.stores import Stores
@@ -85,17 +85,26 @@ class Directory(NamedTuple):
     ledger: LedgerClient
     """Its first node is the organisation's own."""
     organisation: bytes
-    staff: Collection[str]
+    listed: Collection[str]
+
+    @property
+    def staff(self) -> "Directory":
+        """This class also stands in for `StaffReaders`."""
+        return self
 
     async def key_names(self, issuer: str, subject: str) -> tuple[str, str]:
         """Return the account's own names, because nobody is renamed here."""
         return issuer, subject
 
     async def member(self, caller: Bearer) -> Practitioner:
-        if caller.subject not in self.staff:
+        if caller.subject not in self.listed:
             raise RequestError(NOT_ENROLLED)
         persona = persona_of(caller.subject, self.organisation)
         return Practitioner(persona, _reader(persona))
+
+    async def is_waiting(self, caller: Bearer) -> bool:
+        """Return False, because no role changes here. `Custodian.reader` holds up those who are not registered."""
+        return False
 
 
 class Read(NamedTuple):

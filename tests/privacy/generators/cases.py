@@ -14,12 +14,15 @@ from tests.privacy.generators.label_changes import add_label_changes
 from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
 from tests.privacy.generators.script import Script
+from tests.privacy.generators.ward import WARD_MODES, generate_ward
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
 from tests.privacy.oracle.state import MODES, Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Restart
 
 
 def generate(mode: str, seed: int) -> Case:
+    if mode in WARD_MODES:
+        return generate_ward(mode, seed)
     random = Random(f"{mode} {seed}")
     settings, charts = _settings(random, mode), dict(_charts(random, mode))
     builder = ChartBuilder(random, settings)

@@ -12,7 +12,7 @@ from tests.privacy.oracle.steps import Ask, Fail, Store
 
 def add_documents(script: Script, changes: Changes) -> None:
     """Give the main patient documents at each hospital, and read them before and after a change."""
-    if script.state.outage:
+    if script.state.outages:
         script.change(Fail(None))
     charts = [one for one in script.state.charts if one.person == "ann"]
     files = [(chart, file) for chart in charts for file in _store(script, chart)]
@@ -20,7 +20,7 @@ def add_documents(script: Script, changes: Changes) -> None:
     if script.mode != "wallet":
         changes.make_one()
         _fetch(script, files)
-    if script.mode not in ("at", "wallet") and not script.state.outage:
+    if script.mode not in ("at", "wallet") and not script.state.outages:
         _fetch(script, [(charts[0], file) for file in _write(script, charts[0])])
 
 

@@ -65,7 +65,7 @@ def _new_asks(script: Script, about: Record | None) -> Iterator[Ask]:
     if random.random() < 0.08 and script.mode != "at":
         yield from _ledger_asks(script, maker)
         return
-    may_write = state.outage is None or not state.settings.in_vault(OURS)
+    may_write = not state.outages or not state.settings.in_vault(OURS)
     query = (maker.writing(record) if may_write and random.random() < 0.15 else None) or maker.reading(record)
     if caller.purpose == "BTG" and state.charts[0].has_emergency_summary and random.random() < 0.4:
         query = queries.Summary(state.charts[0].id)

@@ -11,6 +11,7 @@ from tests.privacy.harness import addresses, gateway, web
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.machine import START_S, now_s
 from tests.privacy.oracle.consents import EXPIRY_S
+from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, THEIRS, TODAY
 from tests.privacy.oracle.steps import Ask
 from tests.privacy.oracle.transcript import Reply
@@ -52,6 +53,10 @@ class Client:
         )
         self._sent.append((request, response))
         return response
+
+    def note(self, request: web.Request, response: web.Response) -> None:
+        """Add an answer that did not come from the gateway."""
+        self._sent.append((request, response))
 
     def forget_last(self) -> None:
         """Leave the last response out of the transcript."""
@@ -96,7 +101,7 @@ class Client:
         sent = web.Request(
             request.method, target.replace("|", "%7C"), request.body, {**self._headers(), **request.headers}
         )
-        return await web.send(addresses.GATEWAY_PORTS[OURS], sent)
+        return await web.send(addresses.OUR_GATEWAY_PORTS[self._ask.gateway], sent)
 
     async def _in_bundle(self, request: web.Request) -> web.Response:
         conditions = {CONDITIONS[name]: value for name, value in request.headers.items() if name in CONDITIONS}
@@ -126,21 +131,25 @@ class Client:
             return await self._directly(request)
         signer, purpose = patient.signing if patient else custodian.wallet.account, caller.purpose or "TREAT"
         body = gateway.portal_request(custodian, signer, caller, purpose, request.target)
-        response = await web.send(addresses.GATEWAY_PORTS[OURS], web.Request("POST", f"{self.path}/$portal", body))
+        response = await web.send(
+            addresses.OUR_GATEWAY_PORTS[self._ask.gateway], web.Request("POST", f"{self.path}/$portal", body)
+        )
         if response.status != 200:
             return response
         return web.Response(*gateway.portal_answer(patient.box.open(response.body) if patient else response.body))
 
     def _headers(self) -> dict[str, str]:
         caller = self._ask.caller
-        headers = {"authorization": f"Bearer {self._token()}", "content-type": "application/fhir+json"}
+        headers = {"authorization": f"Bearer {self._token(caller)}", "content-type": "application/fhir+json"}
+        if caller.colleague:
+            headers["cosigner-authorization"] = f"Bearer {self._token(Caller(caller.colleague))}"
         headers |= {"purpose-of-use": caller.purpose} if caller.purpose else {}
         return headers | (
             {"break-glass-reason": "unconscious"} if caller.purpose == "BTG" and caller.gives_reason else {}
         )
 
-    def _token(self) -> str:
-        caller, now = self._ask.caller, int(now_s())
+    def _token(self, caller: Caller) -> str:
+        now = int(now_s())
         if self._installation.settings.mode == "wallet":
             return gateway.WALLET_TOKEN if caller.token == "valid" else "another token"
         key = caller, trio.current_time() // 120 * (caller.token == "valid")

@@ -1,6 +1,7 @@
 """Turn each query into HTTP requests, and follow its page links, export files and the like."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 from urllib.parse import urlencode
@@ -10,10 +11,12 @@ import trio
 from tests.privacy.harness import addresses, resources
 from tests.privacy.harness.client import CONDITIONS, Client
 from tests.privacy.harness.installation import Installation
-from tests.privacy.harness.web import Response
+from tests.privacy.harness.vault_ways import open_chart
+from tests.privacy.harness.web import Request, Response
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.consents import Consent
 from tests.privacy.oracle.records import OURS, THEIRS, Record
+from tests.privacy.oracle.state import State
 from tests.privacy.oracle.steps import Ask
 
 _POLLS_S = (0.01, 0.2, 0.5, 1, 2, 4, 8)
@@ -35,6 +38,8 @@ class Conversation:
         self._installation, self._client, self._ask, self._bookmarks = installation, client, ask, bookmarks
         self._send = client.send
         self.written: Record | None = None
+        self.entries: list[tuple[queries.Query, Record | None, State]] = []
+        """For each write of a transaction, what it has stored, and the state after that."""
 
     async def hold(self) -> None:
         query = self._ask.query
@@ -70,6 +75,10 @@ class Conversation:
                 await self._download(self._bookmarks.of_queries[of])
             case queries.Create() | queries.Update():
                 await self._write(query)
+            case queries.Transaction(writes):
+                await self._transact(writes)
+            case queries.Open(patient, way):
+                self._client.note(Request(way, patient), await open_chart(self._installation, self._ask.caller, query))
             case queries.Ledger("$accounting", patient):
                 await self._get(f"Patient/{patient}/$accounting")
             case queries.Ledger(what, patient):
@@ -201,26 +210,39 @@ class Conversation:
     # Writing
 
     async def _write(self, query: queries.Create | queries.Update) -> None:
-        record, headers = query.record, {"prefer": f"return={query.prefer}"} if query.prefer else {}
-        if isinstance(query, queries.Update):
-            old = self._installation.state.current.get(record.name, record)
-            record = replace(old, version=old.version + 1)
-            method, target, body = self._changing(query, record)
-            if query.how != "put without version" or query.is_conditional:  # Then no match creates nothing.
-                headers["if-match"] = f'W/"{self._installation.version_id(old.id, old.version, old.site)}"'
-        else:
-            method, target, body = self._creating(query)
-            headers |= {"if-none-exist": _by_number(query.unless)} if query.unless else {}
+        record, (method, target, body, headers) = self._writing(query)
         if query.in_transaction:
-            conditions = {CONDITIONS[name]: headers.pop(name) for name in CONDITIONS if name in headers}
-            entry = {"request": {"method": method, "url": target, **conditions}} | ({"resource": body} if body else {})
-            method, target, body = "POST", "/", {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
+            method, target, body = "POST", "/", _transaction([_entry(method, target, body, headers)])
+            headers = {name: value for name, value in headers.items() if name not in CONDITIONS}
         if file := getattr(query, "file", None):
             body = self._with_file(body, record, file)
         response = await self._send(method, target, body, headers)
         if file:
             self._note_written(file, response, entry=1)
         self._note_written(record, response)
+
+    async def _transact(self, writes: Sequence[queries.Create | queries.Update]) -> None:
+        records, requests = zip(*map(self._writing, writes), strict=True)
+        bundle = _transaction([_entry(*one) for one in requests])
+        response = await self._send("POST", "/", bundle, {"prefer": "return=minimal"})
+        for place, (query, record) in enumerate(zip(writes, records, strict=True)):
+            self.written = None
+            self._note_written(record, response, place)
+            self.entries.append((query, self.written, self._installation.state))
+
+    def _writing(self, query: queries.Create | queries.Update) -> tuple[Record, tuple]:
+        """Return the version that a write would store, and its method, target, body and headers."""
+        record, headers = query.record, {"prefer": f"return={query.prefer}"} if query.prefer else {}
+        if isinstance(query, queries.Create):
+            headers |= {"if-none-exist": _by_number(query.unless)} if query.unless else {}
+            return record, (*self._creating(query), headers)
+        old = self._installation.state.current.get(record.name, record)
+        record, version = replace(old, version=old.version + 1), old.version - (query.flaw == "old version")
+        if query.how != "put without version" or query.is_conditional:  # Then no match creates nothing.
+            headers["if-match"] = f'W/"{self._installation.version_id(old.id, version, old.site)}"'
+        other = next((one.id for one in self._installation.state.charts if one.id != record.chart), "nobody")
+        flawed = {"no label": replace(record, label=None), "other patient": replace(record, chart=other)}
+        return record, (*self._changing(query, flawed.get(query.flaw, record)), headers)
 
     def _with_file(self, bundle: resources.Resource, letter: Record, file: Record) -> resources.Resource:
         """Add a file to the transaction that creates its letter. The two know each other by temporary URLs."""
@@ -232,6 +254,7 @@ class Conversation:
     def _creating(self, query: queries.Create) -> tuple[str, str, resources.Resource]:
         record = query.record
         body = {name: value for name, value in self._installation.resource(record).items() if name != "id"}
+        body |= {"id": query.sent_id} if query.sent_id else {}
         if query.refers_by_search:
             kind, name = record.links[0].target.split("/")
             body["focus"] = [{"reference": f"{kind}?{_by_number(Record(kind, name, None).number)}"}]
@@ -287,6 +310,15 @@ class Conversation:
         body = {"resourceType": "Subscription", "criteria": f"{query.what}?patient={query.patient}", "channel": channel}
         response = await self._send("POST", "Subscription", body)
         self._bookmarks.subscription = response.headers.get("location", self._bookmarks.subscription)
+
+
+def _entry(method: str, target: str, body: object, headers: dict[str, str]) -> dict[str, object]:
+    conditions = {CONDITIONS[name]: headers[name] for name in CONDITIONS if name in headers}
+    return {"request": {"method": method, "url": target, **conditions}} | ({"resource": body} if body else {})
+
+
+def _transaction(entries: list[dict[str, object]]) -> resources.Resource:
+    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
 
 
 def _by_number(number: str) -> str:

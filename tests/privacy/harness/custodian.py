@@ -1,7 +1,8 @@
 """A hospital's real custodian service, with its vault, its staff list and its patients' logs."""
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -11,6 +12,7 @@ from p2pledger.client.access_marks import stem_of
 from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.database import Tables
@@ -20,9 +22,9 @@ from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health.access import log
 from p2pledger.health.access.leases import CLOSE
 from p2pledger.health.records.commitments import RecordRef, record_handle
+from p2pledger.judge.state_copy import StateCopy, copy_keys
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.vault import Vault
@@ -38,10 +40,9 @@ from tests.privacy.harness import addresses
 from tests.privacy.harness.chain import Chain
 from tests.privacy.harness.machine import HOST, START_S, now_s
 from tests.privacy.harness.resources import Resource
-from tests.privacy.oracle.readers import STAFF
+from tests.privacy.oracle.readers import STAFF, Employee
 from tests.privacy.oracle.transcript import Detail, Line
 
-_OWN_PROGRAM = SigningKey(sha256(b"a program of the hospital"))
 """The key with which the test talks to the service, as a second gateway would."""
 
 
@@ -54,38 +55,56 @@ class Custodian:
         folder.mkdir(mode=0o700)
         self.tables = Tables(folder / "office.db", self.wallet.custodian)
         self.vault = Vault(MemoryStore(), self.wallet.custodian.box)
-        self.write_staff_list(())
+        self.write_staff_list(STAFF)
 
     async def start(self, nursery: trio.Nursery, nodes: Sequence[Node], own: Collection, partners: Collection) -> None:
         """Serve the gateways with these keys, and do the service's background work."""
+        self.client = CustodianClient(
+            VaultConnectionPool(nursery, self.chain.chain, console_key(self.wallet.custodian)),
+            self.address,
+            self.organisation,
+        )
+        self.start_again = partial(nursery.start, self._run, nodes, own, partners)
+        await self.start_again()
+
+    async def kill(self) -> None:
+        self._running.cancel()
+        await self._ended.wait()
+
+    async def _run(self, *given: Collection, task_status: trio.TaskStatus) -> None:
+        self._ended = trio.Event()
+        async with trio.open_nursery() as nursery:
+            self._running = nursery.cancel_scope
+            await self._serve(nursery, *given)
+            task_status.started()
+        self._ended.set()
+
+    async def _serve(self, nursery: trio.Nursery, nodes: Sequence[Node], own: Collection, partners: Collection) -> None:
         chain, node_key, folder = self.chain, self.home.keys.node, self._folder
         nodes = sorted(nodes, key=lambda one: one.key != self.home.card.node)
         links = Links(nursery, chain.chain, nodes, self.wallet.account)
         self.ledger = TrustedLedger(chain.founding, links, self.wallet.account, ClientTimeouts(), now_s)
+        self.ledger.copy = StateCopy(folder / "copy.db", copy_keys(bytes(32), chain.chain), self.ledger.connections)
+        nursery.start_soon(self.ledger.copy.follow)
         replicas = Replicas(self.vault.store, [], node_key, chain.chain, 1, self.vault.can_open)
-        own = {*own, AccountKey(_OWN_PROGRAM.public)}
+        own = {*own, AccountKey(console_key(self.wallet.custodian).public)}
         files = (folder / "office.db", folder / "labels", folder / "staff.csv", own, folder / "emergency")
         self.service = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, self.vault, replicas, *files)
-        records = RecordService(self.vault, replicas, self.service.restricted(chain.judge_release), lambda *_: None)
 
         async def answer(caller: Caller, question: Question) -> Answer:
             if isinstance(question, FetchRecords):
-                return await records.fetch(caller.key, question)
+                judge = self.service.restricted(chain.judge_release, caller)
+                return await RecordService(self.vault, replicas, judge, lambda *_: None).fetch(caller.key, question)
             return await self.service.answer(caller, question)
 
         port = vault_port(node_key, self.home.card.certificate, chain.chain, {}, answer, {*own, *partners})
         await nursery.start(port.serve, HOST, self.address.port)
-        self.client = CustodianClient(
-            VaultConnectionPool(nursery, chain.chain, _OWN_PROGRAM), self.address, self.organisation
-        )
         nursery.start_soon(self.service.patients.send_always)
         nursery.start_soon(self.service.staff.check_always)
         nursery.start_soon(self.service.staff.retry_deferred_forever)
 
-    def write_staff_list(self, departed: Collection[str]) -> None:
-        rows = [
-            f"{name},{one.role},,{one.emergency},{one.status}" for name, one in STAFF.items() if name not in departed
-        ]
+    def write_staff_list(self, listed: Mapping[str, Employee]) -> None:
+        rows = [f"{name},{one.role},,{one.emergency},{one.status}" for name, one in listed.items()]
         lines = ["subject,role,until,emergency,status", "gateway,clerk,,,active", *rows]
         (self._folder / "staff.csv").write_text("\n".join(lines) + "\n")
 

@@ -1,7 +1,7 @@
 """Start and stop real gateways. This is the only module of the privacy test that imports from the gateway's package."""
 
 import sqlite3
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import asdict
 from functools import partial
@@ -17,18 +17,22 @@ from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.disclosure.leases.chains import DETAILS
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
+from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE
 from p2pledger.gateway.serve import run, run_patient_gateway
 from p2pledger.gateway.sources.remote import RemoteGateway
+from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
 from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.store.store import Store
 from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import addresses
 from tests.privacy.harness.custodian import Custodian
-from tests.privacy.harness.machine import HOST, Machine, now_s
+from tests.privacy.harness.machine import HOST, PROCESS, Machine, now_s
 from tests.privacy.harness.resources import NATIONAL
 from tests.privacy.oracle.readers import SERVICE, Caller, RoleLimits
 from tests.privacy.oracle.records import OURS, THEIRS
@@ -49,6 +53,7 @@ class GatewayProcess:
 
     async def run(self, task_status: trio.TaskStatus) -> None:
         self._kill, self._ended = trio.CancelScope(), trio.Event()
+        PROCESS.set("gateway")
         with self._kill:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._serve)
@@ -58,16 +63,24 @@ class GatewayProcess:
         self._ended.set()
 
     async def stop(self, *, is_kill: bool) -> None:
+        """Stop the gateway, unless it is stopped."""
         self._kill.cancel() if is_kill else self._sigterm.set()
         await self._ended.wait()
 
-    def set_disk_full(self, *, is_full: bool) -> None:
-        """Make it impossible, or possible again, to add access details to the store."""
+    def fail_writes(self, outages: Collection[str]) -> None:
+        """Make it impossible, or possible again, to add access details to the store, or to add anything."""
         for path in self._folder.glob("gateway.db"):
             with closing(sqlite3.connect(path)) as store, store:
-                event = f"BEFORE INSERT ON items WHEN NEW.kind = '{DETAILS}'"
-                refusal = f"CREATE TRIGGER full {event} BEGIN SELECT RAISE(FAIL, 'disk full'); END"
-                store.execute(refusal if is_full else "DROP TRIGGER IF EXISTS full")
+                tables = store.execute(
+                    "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
+                )
+                events = {f"database_{name}": f"INSERT ON {name}" for (name,) in tables.fetchall()}
+                events["disk_items"] = f"INSERT ON items WHEN NEW.kind = '{DETAILS}'"
+                for name, event in events.items():
+                    refusal = (
+                        f"CREATE TRIGGER IF NOT EXISTS {name} BEFORE {event} BEGIN SELECT RAISE(FAIL, 'full'); END"
+                    )
+                    store.execute(refusal if name.partition("_")[0] in outages else f"DROP TRIGGER IF EXISTS {name}")
 
 
 def create_folder(folder: Path, custodian: Custodian) -> AccountKey:
@@ -77,8 +90,19 @@ def create_folder(folder: Path, custodian: Custodian) -> AccountKey:
     return create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
 
 
+def staff_keys(folder: Path, custodian: Custodian, subject: str) -> Persona:
+    """Return the keys that a gateway signs with for a member of staff."""
+    return StaffKeys(load_seed(folder / "staff.secret"), custodian.organisation).of(addresses.ISSUER, subject)
+
+
 def hospital_gateway(
-    machine: Machine, folder: Path, settings: Settings, nodes: Sequence[Node], own: Custodian, other: Custodian | None
+    machine: Machine,
+    folder: Path,
+    settings: Settings,
+    nodes: Sequence[Node],
+    own: Custodian,
+    other: Custodian | None,
+    port: int,
 ) -> GatewayProcess:
     """Return the gateway of one hospital. Ours reads from the other hospital, whose gateway welcomes us."""
     sources = {}
@@ -91,17 +115,19 @@ def hospital_gateway(
         people, identifiers = ("", (NATIONAL,)) if settings.finds_by_identifier else (addresses.THEIR_PATIENTS, ())
         is_merged, name = settings.mode == "merged", other.home.card.name
         sources["remotes"] = [RemoteGateway(THEIRS, other.organisation, base, people, name, is_merged, identifiers)]
-    config = validate_config(_settings_file(settings, own.site), "the privacy test")
+    config = validate_config(_settings_file(settings, own.site, port), "the privacy test")
     setup = GatewaySetup(folder, config, own.home.founding, own.home.card, nodes, own.address, now_s=now_s, **sources)
+    if settings.has_spool:
+        Store(spool_location(folder), setup.staff_keys().store_keys()).put("created", {b"": b""})
     return GatewayProcess(machine, folder, partial(run, setup))
 
 
-def _settings_file(settings: Settings, site: str) -> dict[str, object]:
+def _settings_file(settings: Settings, site: str, port: int) -> dict[str, object]:
     limits = {name: asdict(one) for name, one in settings.limits if site == OURS}
     found = {
         "base": addresses.gateway(site),
-        "listen": f"{HOST}:{addresses.GATEWAY_PORTS[site]}",
-        "ops_listen": f"{HOST}:{addresses.GATEWAY_PORTS[site] + 10}",
+        "listen": f"{HOST}:{port}",
+        "ops_listen": f"{HOST}:{port + 10}",
         "tokens": {"issuer": addresses.ISSUER, "audience": addresses.AUDIENCE},
         "ledger": {"nodes": [_UNUSED], "office": _UNUSED},
         "leases": _LEASES[settings.leases],
@@ -158,7 +184,7 @@ def watching_routes(on_offered: Callable[[str], None], on_used: Callable[[str], 
 
     def made(route: Route, *arguments: object, **named: object) -> None:
         make(route, *arguments, **named)
-        if route.path not in ("/livez", "/readyz", "/metrics"):
+        if route.path not in ("/livez", "/readyz", "/metrics", "/checks"):
             for method in (route.methods or {"GET"}) - {"HEAD"}:
                 on_offered(name(method, route))
 

@@ -1,15 +1,20 @@
 """Everything that one case runs on: the chain, one or two hospitals, and an identity provider."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
+import shutil
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import asdict, replace
 from itertools import groupby
 from pathlib import Path
 from typing import assert_never
 
+import msgspec
 import trio
 
+from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.demo.issuer import Issuer
+from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import addresses, gateway, resources, web
 from tests.privacy.harness.chain import Chain, founded, start_nodes
 from tests.privacy.harness.custodian import Custodian, version_id
@@ -18,8 +23,9 @@ from tests.privacy.harness.patients import Patients
 from tests.privacy.harness.upstream import UpstreamServer
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
+from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import MODES, Outage, State
+from tests.privacy.oracle.state import MODES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
 from tests.vendors.mocks import MOCKS
 
@@ -40,7 +46,7 @@ class Installation:
         self.sites, types = {one.name: one.site for one in every}, {one.type for one in every}
         self._machine, self._nursery, self._folder = machine, nursery, folder
         self.state, self.settings, self.started_s = state, state.settings, 0.0
-        self.chain = Chain(founded(self.settings.policy, self.settings.is_newest_protocol)[0])
+        self.chain = Chain(founded(self.settings.policy, self.settings.is_newest_protocol, self.settings.quota)[0])
         sites = dict.fromkeys([OURS, *MODES[self.settings.mode]])
         homes = zip(sites, self.chain.homes, strict=False)
         self.custodians = {site: Custodian(site, home, self.chain, folder / site) for site, home in homes}
@@ -62,9 +68,14 @@ class Installation:
     async def start(self) -> None:
         nursery, settings, ours = self._nursery, self.settings, self.custodians[OURS]
         nodes = await start_nodes(nursery, self.chain, with_threshold_key="vault" in MODES[settings.mode].values())
+        self.nodes = nodes
+        for one in self.chain.validators:
+            one.has_feed = not settings.nodes_are_old
         await self._start_web_servers()
         folders = {site: self._folder / f"gateway-{site}" for site in self.custodians}
         keys = {site: gateway.create_folder(folders[site], one) for site, one in self.custodians.items()}
+        roles = {name: asdict(one) for name, one in settings.limits if name != SERVICE}
+        store_role_limits(ours.tables, msgspec.convert({"roles": roles}, RoleLimitTable))
         for site, custodian in self.custodians.items():
             await custodian.start(nursery, nodes, [keys[site]], [keys[OURS]])
             self.patients[site] = Patients(custodian, self._ledger_id, in_vault=settings.in_vault(site))
@@ -78,9 +89,15 @@ class Installation:
             if site == OURS or site in self.servers:
                 own, other = self.custodians[site], self.custodians.get(THEIRS if site == OURS else OURS)
                 known = nodes if "vault" in MODES[settings.mode].values() else nodes[:2]
+                port = addresses.GATEWAY_PORTS[site]
                 self.gateways.append(
-                    gateway.hospital_gateway(self._machine, folders[site], settings, known, own, other)
+                    gateway.hospital_gateway(self._machine, folders[site], settings, known, own, other, port)
                 )
+        for port in addresses.OUR_GATEWAY_PORTS[1 : settings.gateways]:
+            folder = shutil.copytree(
+                folders[OURS], self._folder / f"gateway-{port}", ignore=shutil.ignore_patterns("*.db*")
+            )
+            self.gateways.append(gateway.hospital_gateway(self._machine, folder, settings, nodes, ours, None, port))
         await self._start_gateways()
 
     async def apply(self, change: steps.Change) -> None:
@@ -99,18 +116,40 @@ class Installation:
                 await self._merge(merge, is_merged=True)
             case steps.Part(number):
                 await self._merge(next(one for one in before.merges if one.number == number), is_merged=False)
-            case steps.Depart():
-                self.custodians[OURS].write_staff_list(self.state.departed)
-            case steps.Fail(outage):
-                await self._fail(outage)
-            case steps.Restart(is_kill):
-                for one in self.gateways:
-                    await one.stop(is_kill=is_kill)
-                await self._start_gateways()
+            case steps.Depart() | steps.Employ():
+                listed = {name: one for name, one in self.state.staff.items() if name not in self.state.departed}
+                self.custodians[OURS].write_staff_list(listed)
+            case steps.Suspend(who, is_suspended) if who == OURS:
+                self.chain.suspend_first_member(is_suspended=is_suspended)
+            case steps.Suspend(who, is_suspended):
+                operation = (IdentitySuspend if is_suspended else IdentityResume)(self.keys_of(who).did)
+                self.chain.sign_and_commit(self.custodians[OURS].wallet.account, operation)
+            case steps.UseUpQuota(subject):
+                self.chain.use_up_quota(self.keys_of(subject).signing)
+            case steps.Adopt(policy):
+                self.chain.adopt(policy)
+            case steps.Appoint(chart, extent):
+                is_new = chart not in dict(before.carers)
+                (await self._enrolled(chart)).appoint(chart, is_new=is_new, is_limited=extent == "limited")
+            case steps.Fail():
+                self._fail(self.state.outages)
+                if before.outages - self.state.outages:
+                    await self._recover()
+            case steps.Stop(services):
+                await self._stop(services, is_kill=True)
+            case steps.Restart(is_kill, services):
+                await self._stop(services, is_kill=is_kill)
+                await self._start_again(before.stopped.union(services))
             case steps.Wait(seconds):
                 await _wait(seconds)
             case _:
                 assert_never(change)
+
+    def keys_of(self, subject: str) -> Persona:
+        """Return the keys of the carer, or of a member of our staff."""
+        if subject == CARER:
+            return self.patients[OURS].carer
+        return gateway.staff_keys(self._folder / f"gateway-{OURS}", self.custodians[OURS], subject)
 
     def resource(self, record: Record) -> resources.Resource:
         """Return a record as its hospital stores it."""
@@ -143,8 +182,8 @@ class Installation:
             return web.Response(200)
 
         async def old_gateway(request: web.Request) -> web.Response:
-            if not request.target.endswith("/$records-for-house") or self.state.outage == "other member":
-                return web.Response(503 if self.state.outage == "other member" else 404)
+            if not request.target.endswith("/$records-for-house") or "other member" in self.state.outages:
+                return web.Response(503 if "other member" in self.state.outages else 404)
             return await web.send(addresses.GATEWAY_PORTS[THEIRS], request)
 
         servers = {addresses.UPSTREAM_PORTS[site]: self._as_vendor(one) for site, one in self.servers.items()}
@@ -217,23 +256,43 @@ class Installation:
         else:
             await self._store([self.state.current[f"Patient/{one}"] for one in charts])
 
-    async def _fail(self, outage: Outage | None) -> None:
-        self.chain.has_quorum = outage != "quorum"
+    async def _stop(self, services: Collection[Service], *, is_kill: bool) -> None:
+        for one in self.gateways if "gateway" in services else ():
+            await one.stop(is_kill=is_kill)
+        if "custodian" in services:
+            await self.custodians[OURS].kill()
+        if "node" in services:
+            self.chain.validators[0].restart()
+            self._machine.disconnect(addresses.NODE_PORTS[0])
+
+    async def _start_again(self, services: Collection[Service]) -> None:
+        if "custodian" in services:
+            await self.custodians[OURS].start_again()
+        if "gateway" in services:
+            await self._start_gateways()
+
+    def _fail(self, outages: frozenset[Outage]) -> None:
+        self.chain.has_quorum = "quorum" not in outages
         for server in self.servers.values():
-            server.outage = outage
+            server.outage = min(outages & {"upstream", "lookups", "incomplete", "wrong patient"}, default=None)
         for one in self.gateways:
-            one.set_disk_full(is_full=outage == "disk")
+            one.fail_writes(outages)
         ports = {
-            "node": [addresses.NODE_PORTS[0]],
+            "node": addresses.NODE_PORTS[:1],
+            "all nodes": addresses.NODE_PORTS,
+            "gateway's nodes": addresses.NODE_PORTS,
             "custodian": [addresses.CUSTODIAN_PORTS[THEIRS if self.settings.mode == "at" else OURS]],
             "other member": [addresses.GATEWAY_PORTS[THEIRS], addresses.CUSTODIAN_PORTS[THEIRS]],
         }
         self._machine.unreachable.clear()
-        for port in ports.get(outage, ()):
-            self._machine.cut_off(port)
-        if outage is None:
+        for outage in sorted(outages):
+            for port in ports.get(outage, ()):
+                self._machine.cut_off(port, "gateway" if outage == "gateway's nodes" else None)
+
+    async def _recover(self) -> None:
+        if not self.state.outages:
             self.chain.tick()
-            await trio.sleep(_RECOVERY_S)
+        await trio.sleep(_RECOVERY_S)
 
     def expire(self) -> None:
         self.state = replace(self.state, has_expired=True)

@@ -11,6 +11,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, TypeVar
 from unittest.mock import patch
@@ -24,6 +25,8 @@ from tests.privacy.oracle.records import TODAY
 T = TypeVar("T")
 HOST = "127.0.0.1"
 START_S = datetime.fromisoformat(f"{TODAY}T08:00:00Z").timestamp()
+PROCESS = ContextVar("process", default="")
+"""The name of the process to which the current task belongs, if its network can fail by itself."""
 
 
 def now_s() -> float:
@@ -36,7 +39,8 @@ class Machine(trio.abc.SocketFactory):
 
     def __init__(self) -> None:
         self.listeners: dict[int, trio.MemorySendChannel[_Socket]] = {}
-        self.unreachable: set[int] = set()
+        self.unreachable: set[int | tuple[str, int]] = set()
+        """Ports, and those that only one process cannot reach."""
         self.sockets: list[_Socket] = []
         self.sigterms: list[trio.Event] = []
         """One for each process that has waited for signals, in the order of their starts."""
@@ -45,11 +49,14 @@ class Machine(trio.abc.SocketFactory):
         self.sockets.append(_Socket(self))
         return self.sockets[-1]
 
-    def cut_off(self, port: int) -> None:
-        """End the connections to a port, and refuse new ones while it is in `unreachable`."""
-        self.unreachable.add(port)
+    def cut_off(self, port: int, process: str | None = None) -> None:
+        """End the connections to a port, or one process's, and refuse new ones while it is in `unreachable`."""
+        self.unreachable.add(port if process is None else (process, port))
+        self.disconnect(port, process)
+
+    def disconnect(self, port: int, process: str | None = None) -> None:
         for one in self.sockets:
-            if one.port == port and one.end is not None:
+            if one.port == port and one.end is not None and process in (None, one.process):
                 with suppress(OSError):
                     one.end.shutdown(socket.SHUT_RDWR)
 
@@ -115,7 +122,7 @@ class _Socket(trio.socket.SocketType):
     family, type, proto = socket.AF_INET, socket.SOCK_STREAM, 0
 
     def __init__(self, machine: Machine) -> None:
-        self._machine, self.port = machine, 0
+        self._machine, self.port, self.process = machine, 0, PROCESS.get()
         self.end: Any = None
         self._arrivals: trio.MemoryReceiveChannel[_Socket] | None = None
 
@@ -133,7 +140,7 @@ class _Socket(trio.socket.SocketType):
     async def connect(self, address: Any) -> None:
         await trio.lowlevel.checkpoint()
         machine, port = self._machine, address[1]
-        if port not in machine.listeners or port in machine.unreachable:
+        if port not in machine.listeners or machine.unreachable & {port, (self.process, port)}:
             raise OSError(errno.ECONNREFUSED, "connection refused")
         accepted = machine.socket()
         self.end, accepted.end = trio.socket.socketpair()

@@ -2,12 +2,17 @@
 
 import json
 from collections.abc import Callable
+from functools import cached_property
 
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.service.patient_desk import PaperForm, PatientDesk
 from p2pledger.custodian.service.patient_index import identifiers_in
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.consent.blocks import ReaderBlock
+from p2pledger.health.consent.contracts import role_handle
+from p2pledger.health.consent.proxies import ProxyGrant
+from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.health.consent.restrictions import NamedReader, Restrict
 from p2pledger.health.enrolment.claims import IssuedCode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.records.emergency import seal_summary
@@ -21,6 +26,7 @@ from tests.privacy.harness.custodian import Custodian
 from tests.privacy.harness.machine import START_S
 from tests.privacy.harness.resources import Resource, consent_document
 from tests.privacy.oracle.consents import EXPIRY_S, Consent
+from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES
 from tests.privacy.oracle.records import Chart
 
 LedgerId = Callable[[str], tuple[str, bytes]]
@@ -33,11 +39,29 @@ class Patients:
 
     def __init__(self, custodian: Custodian, ledger_id: LedgerId, *, in_vault: bool) -> None:
         self._custodian, self._chain, self._ledger_id, self._in_vault = custodian, custodian.chain, ledger_id, in_vault
-        self._desk = PatientDesk(custodian.tables, custodian.ledger, custodian.wallet.custodian)
         self._clerk: Persona | None = None
         self.keys: dict[str, Persona] = {}
         """Of those who have a wallet, or have claimed their chart."""
         self.consent_ids: dict[int, bytes] = {}
+
+    @property
+    def _desk(self) -> PatientDesk:
+        return PatientDesk(self._custodian.tables, self._custodian.ledger, self._custodian.wallet.custodian)
+
+    @cached_property
+    def carer(self) -> Persona:
+        """The proxy. As a patient of another member, the carer is in none of our copies of the state."""
+        carer = self._wallet(CARER).at(self._chain.homes[1].card.organisation)
+        self._chain.sign_and_commit(carer.signing, carer.registration("patient", bytes(32)), self._chain.members[1])
+        return carer
+
+    def appoint(self, chart: str, *, is_new: bool, is_limited: bool) -> None:
+        key, both = self._key(chart).signing, (self._custodian.pid(chart), self.carer.did)
+        if is_new:
+            deed = sha256(b"the deed")
+            self._chain.sign_and_commit(key, ProxyGrant(*both, "attorney", ("consent", "read"), 0, FOREVER_MS, deed))
+        if is_limited:
+            self._chain.sign_and_commit(key, ProxyLimit(*both, "withheld"))
 
     def register(self, patient: Resource) -> None:
         """Register a patient who has a wallet, and import her into the identifier table."""
@@ -64,6 +88,8 @@ class Patients:
     async def grant(self, consent: Consent) -> None:
         if consent.on_paper:
             made = await self._record_form(consent)
+        elif consent.by_carer:
+            made = await self._sign_as_carer(consent)
         elif consent.kind == "block":
             made = self._block(consent)
         else:
@@ -96,12 +122,30 @@ class Patients:
         await client.proposed(pid)  # The service now stores the consent cards.
         return made
 
+    async def _sign_as_carer(self, consent: Consent) -> bytes:
+        ours = self._custodian.organisation
+        said = (
+            RepresentedPatient(self._custodian.pid(consent.chart), ours),
+            ours,
+            (),
+            consent.purposes,
+            _START_MS,
+            FOREVER_MS,
+        )
+        terms, card = grant_consent(*said, kind="organisation", scope=Scope(labels=consent.labels), capacity="proxy")
+        self._chain.sign_and_commit(self.carer.signing, terms)
+        await self._custodian.client.keep_card(card)
+        return terms.consent_id
+
     def _block(self, consent: Consent) -> bytes:
         key, pid = self._key(consent.chart), self._custodian.pid(consent.chart)
         made, end_ms = sha256(consent.marker.encode())[:16], _EXPIRY_MS if consent.expires else FOREVER_MS
-        self._chain.sign_and_commit(
-            key.signing, ReaderBlock(made, pid, "patient", *self._ledger_id(consent.reader), end_ms)
-        )
+        if consent.reader in CLINICAL_ROLES:
+            readers = (NamedReader("role", role_handle(consent.reader)),)
+            block = Restrict(made, pid, "patient", _START_MS, end_ms, readers)
+        else:
+            block = ReaderBlock(made, pid, "patient", *self._ledger_id(consent.reader), end_ms)
+        self._chain.sign_and_commit(key.signing, block)
         return made
 
     async def _record_form(self, consent: Consent) -> bytes:

@@ -18,7 +18,7 @@ from tests.privacy.harness.installation import Installation
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import EXPIRY_S
 from tests.privacy.oracle.queries import Download, NextPage, Plain, Query
-from tests.privacy.oracle.readers import STAFF, Caller, Scope
+from tests.privacy.oracle.readers import CARER, STAFF, Caller, Scope
 from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
@@ -96,7 +96,9 @@ class _Player:
         installation, transcript = self._installation, self._transcript
         await self._change(steps.Fail(None))
         await trio.sleep(_DELIVERY_S)
+        await installation.custodians[OURS].service.summaries.anchor()
         readers = {did: name for name, did in installation.custodians[OURS].staff_ids().items()}
+        readers |= {installation.keys_of(CARER).did: CARER} if installation.state.carers else {}
         transcript.details, transcript.lines, transcript.notifications = {}, {}, installation.notifications
         for chart in installation.state.charts:
             custodian = installation.custodians[chart.site]
@@ -147,7 +149,10 @@ class _Player:
             origin,
             conversation.written,
         )
-        self._transcript.exchanges.append(exchange)
+        self._transcript.exchanges += [
+            replace(exchange, ask=replace(ask, query=write), written=written, state=state, is_entry=True)
+            for write, written, state in conversation.entries
+        ] or [exchange]
         if self._bookmarks.of_queries.get(query) != bookmark:
             self._origins[query] = exchange
 
@@ -163,6 +168,8 @@ class _Player:
             await self._change(step.change)
             changed_s = trio.current_time()
             await trio.sleep(1.2)
+            if step.then is not None:
+                await self._change(step.then)
             held.set()
         if is_waiting:
             exchanges[-1] = replace(exchanges[-1], changed_s=changed_s)

@@ -12,7 +12,16 @@ from enum import IntEnum
 
 from tests.privacy.oracle.consents import ANYBODY, Consent, Merge, Selection
 from tests.privacy.oracle.labels import Labelling
-from tests.privacy.oracle.readers import CLINICAL_ROLES, DEFAULT_LIMITS, SERVICE, STAFF, Caller, RoleLimits, Scope
+from tests.privacy.oracle.readers import (
+    CARER,
+    CLINICAL_ROLES,
+    DEFAULT_LIMITS,
+    SERVICE,
+    STAFF,
+    Caller,
+    RoleLimits,
+    Scope,
+)
 from tests.privacy.oracle.records import OURS, TODAY, Record
 from tests.privacy.oracle.state import State
 
@@ -86,25 +95,29 @@ class Access(Labelling):
 
     def is_let_in(self, caller: Caller) -> bool:
         has_expired = caller.token == "expired" or (caller.token == "expiring" and self.state.has_expired)
-        return not has_expired and (caller.is_patient or self.is_employed(caller.subject))
+        if caller.colleague and not self.is_employed(caller.colleague):
+            return False
+        return not has_expired and (caller.is_patient or caller.subject == CARER or self.is_employed(caller.subject))
 
     def is_employed(self, subject: str) -> bool:
-        return subject in STAFF and STAFF[subject].status == "active" and subject not in self.state.departed
+        if not self.state.suspended.isdisjoint([subject, OURS]):
+            return False
+        return subject in STAFF and self.state.staff[subject].status == "active" and subject not in self.state.departed
 
     def may_break_glass(self, subject: str) -> bool:
-        return STAFF[subject].emergency == "emergency room"
+        return self.state.staff[subject].emergency == "emergency room"
 
     def limits(self, caller: Caller) -> RoleLimits:
         if caller.is_patient or caller.subject not in STAFF:
             return RoleLimits()
         limits = DEFAULT_LIMITS | dict(self.state.settings.limits)
-        return limits.get(SERVICE if caller.subject == SERVICE else STAFF[caller.subject].role, RoleLimits())
+        return limits.get(SERVICE if caller.subject == SERVICE else self.state.staff[caller.subject].role, RoleLimits())
 
     def purpose(self, caller: Caller) -> str | None:
         """Return the purpose of a staff member's request, or None if it has no usable one."""
         if caller.subject not in STAFF:
             return None
-        allowed, role = self.limits(caller).purposes, STAFF[caller.subject].role
+        allowed, role = self.limits(caller).purposes, self.state.staff[caller.subject].role
         asked = caller.purpose or next(iter(allowed), "TREAT" if role in CLINICAL_ROLES else None)
         if asked == "BTG":
             is_ready = self.may_break_glass(caller.subject) and caller.has_second_factor and caller.gives_reason
@@ -203,12 +216,28 @@ class Access(Labelling):
             return NO
         if caller.is_patient:
             return Verdict.of(record.site == OURS)
+        if caller.subject == CARER:
+            extent = dict(self.state.carers).get(record.chart)
+            return Verdict.of(extent and not (labels and self._is_carer_limited(record.chart)))
         purpose = self.purpose(caller)
         if purpose is None or purpose == "BTG":
             return NO if purpose is None else self.allows_glass(record.chart)
+        if self.is_against_policy(caller, labels):
+            return NO
         permitted = (self._permits(caller, one, record, labels) for one in self.bases(caller, record.chart))
         denied = (self.denies(caller, one, record, labels) for one in self.restrictions(caller, record.chart))
         return min(max(permitted, default=NO), max(denied, default=NO).negated)
+
+    def is_against_policy(self, caller: Caller, labels: frozenset[str]) -> bool:
+        policy, staff = self.state.policy, self.state.staff
+        roles = [staff[one].role for one in (caller.subject, caller.colleague) if one]
+        if policy is None or policy.rule == "no nurses":
+            return policy is not None and roles[0] == "nurse"
+        return bool(labels) and roles != ["physician"] * 2
+
+    def _is_carer_limited(self, chart: str) -> bool:
+        """A limit under one of her identities holds for all that the chain has merged."""
+        return any(dict(self.state.carers).get(one) == "limited" for one in self.identities(chart))
 
     def is_closed(self, caller: Caller, chart: str) -> bool:
         """Return whether the caller may see nothing of a chart, whatever records it has."""
@@ -216,10 +245,12 @@ class Access(Labelling):
             return True
         if caller.is_patient:
             return False
+        if caller.subject == CARER:
+            return chart not in dict(self.state.carers)
         if (purpose := self.purpose(caller)) in (None, "BTG"):
             return purpose is None or self.allows_glass(chart) is NO
         is_denied = any(_denies_all(one, caller, purpose) for one in self.restrictions(caller, chart))
-        return is_denied or not self.bases(caller, chart)
+        return is_denied or not self.bases(caller, chart) or self.is_against_policy(caller, frozenset())
 
     def is_token_for(self, caller: Caller, chart: str) -> bool:
         """A token for one of our patients is also for her chart at the other hospital, unless it is her own token."""
@@ -239,7 +270,7 @@ class Access(Labelling):
         return [*permissions, *[None] * self.default_applies(caller, chart)]
 
     def default_applies(self, caller: Caller, chart: str) -> bool:
-        policy, is_clinical = self.state.settings.policy, STAFF[caller.subject].role in CLINICAL_ROLES
+        policy, is_clinical = self.state.settings.policy, self.state.staff[caller.subject].role in CLINICAL_ROLES
         is_treatment = is_clinical and covers(("TREAT",), self.purpose(caller))
         is_offered = policy == "all-normal" or (policy == "basic-normal" and is_treatment)
         return is_offered and all(
@@ -299,9 +330,10 @@ class Access(Labelling):
         """An exclusion has the readers and purposes of its permission. From version 4 on, its own replace those."""
         excluded, is_newest = restriction.excludes and restriction.excludes.kind, self.state.settings.is_newest_protocol
         is_for_all = excluded == "person" if is_newest else excluded and restriction.chart != chart
-        is_named = is_for_all or restriction.reader in (ANYBODY, OURS, caller.subject)
+        role = self.state.staff[caller.subject].role
+        is_named = is_for_all or restriction.reader in (ANYBODY, OURS, caller.subject, role)
         return is_named and (
-            (is_newest and excluded == "purpose") or covers(restriction.purposes, self.purpose(caller))
+            (is_newest and excluded == "purpose") or covers(_objected_to(restriction), self.purpose(caller))
         )
 
     def allows_glass(self, chart: str) -> Verdict:
@@ -319,12 +351,23 @@ class Access(Labelling):
 
     def _permits(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
         if basis is None:
-            return NO if labels else self._default_reaches(caller, record)
+            return NO if labels else min(self._default_reaches(caller, record), self._as_treatment(caller, record))
         if not self.extends_to(caller, basis, record, labels):
             return NO
         return YES if basis.only is None else self.selects(basis.only, record, labels, is_exclusion=False)
 
+    def _as_treatment(self, caller: Caller, record: Record) -> Verdict:
+        """Claiming an emergency opens nothing by default that she has closed to treatment."""
+        if self.purpose(caller) != "ETREAT":
+            return YES
+        unlimited = Access(replace(self.state, settings=replace(self.state.settings, limits=())))
+        caller = replace(caller, purpose="TREAT")
+        is_default_on = not any(unlimited._has_turned_default_off(caller, one) for one in self.identities(record.chart))
+        return min(unlimited.allows(caller, record, frozenset()), YES if is_default_on else EITHER)
+
     def extends_to(self, caller: Caller, permission: Consent, record: Record, labels: frozenset[str]) -> bool:
+        if permission.by_carer and self._is_carer_limited(permission.chart):
+            return not labels
         more = ["PSY"] * (permission.psychiatrist == caller.subject)
         return permission.labels is None or labels <= {*permission.labels, *more}
 
@@ -383,6 +426,12 @@ def _denies_all(restriction: Consent, caller: Caller, purpose: str) -> bool:
     return excluded == Selection("person", caller.subject) or (
         excluded.kind == "purpose" and covers((excluded.value,), purpose)
     )
+
+
+def _objected_to(restriction: Consent) -> tuple[str, ...]:
+    """An objection to treatment that the desk records is also one to emergency treatment."""
+    is_widened = restriction.kind == "objection" and restriction.on_paper and "TREAT" in restriction.purposes
+    return (*restriction.purposes, *["ETREAT"] * is_widened)
 
 
 def _bans_glass(consent: Consent) -> bool:

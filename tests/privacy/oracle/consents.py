@@ -26,7 +26,7 @@ class Consent:
     chart: str
     kind: Literal["permission", "objection", "block"] = "permission"
     reader: str = ANYBODY
-    """Anybody, a hospital, or a member of our staff."""
+    """Anybody, a hospital, a member of our staff, or in a block also a role."""
     purposes: tuple[str, ...] = CARE
     """Empty in a block, and in an objection to every purpose."""
     labels: tuple[str, ...] | None = ()
@@ -38,6 +38,7 @@ class Consent:
     forbids_glass: bool = False
     on_paper: bool = False
     expires: bool = False
+    by_carer: bool = False
 
     @property
     def marker(self) -> str:

@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import NO, YES, Access, Verdict
-from tests.privacy.oracle.readers import SERVICE, STAFF, Caller
+from tests.privacy.oracle.readers import SERVICE, Caller
 from tests.privacy.oracle.records import DIRECTORY, FURTHER_DIRECTORY, OURS, THEIRS, Record
-from tests.privacy.oracle.resource_types import AT_TYPES, OWN_CLASS_TYPES
+from tests.privacy.oracle.resource_types import AT_TYPES
 
 _IN_SUMMARY = ("Patient", "Condition", "AllergyIntolerance", "MedicationRequest", "MedicationStatement", "Immunization")
 _IN_SUMMARY += ("DeviceUseStatement", "Procedure", "Device", "Flag", "Consent")
@@ -54,12 +54,12 @@ class Oracle(Access):
             and (_refers(one, join.element, record) if join.is_reverse else _refers(record, join.element, one))
         ]
 
-    def may_open_summary(self, caller: Caller, chart: str, *, has_chain: bool) -> bool:
-        """Decide about an emergency summary. Without the chain, the gateway cannot know of a ban."""
+    def may_open_summary(self, caller: Caller, chart: str) -> bool:
+        """Decide about an emergency summary."""
         if caller.is_patient or not self.is_let_in(caller) or not self.scopes(caller, "Patient", "r"):
             return False
         is_emergency = self.purpose(caller) == "BTG" and caller.patient in (None, chart)
-        return is_emergency and (not has_chain or self.allows_glass(chart) is YES)
+        return is_emergency and self.allows_glass(chart) is YES
 
     def may_list_labelled(self, caller: Caller, record: Record) -> Verdict:
         """A labelled directory record appears only beside a record that refers to it."""
@@ -80,7 +80,9 @@ class Oracle(Access):
         """Decide about a patient's log or consents, which are for herself and for staff in these roles."""
         if not self.is_let_in(caller) or caller.patient not in (None, chart) or not self.state.chart(chart):
             return False
-        return bool(self.scopes(caller, kind, action)) and (caller.is_patient or STAFF[caller.subject].role in roles)
+        return bool(self.scopes(caller, kind, action)) and (
+            caller.is_patient or self.state.staff[caller.subject].role in roles
+        )
 
     def may_see_entry(self, caller: Caller, entry: Mapping[str, Any]) -> bool:
         """Apply scopes and role limits to an AuditEvent or a Consent, which has none of our categories."""
@@ -126,6 +128,8 @@ class Oracle(Access):
                 if kind == "Patient":
                     found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
+            case queries.Open(patient):
+                return {one: DUE for one in self.state.current.values() if one.chart == patient}
             case queries.Around():
                 return self._around(caller, query)
             case queries.Docref(patient):
@@ -244,12 +248,11 @@ class Oracle(Access):
         """Return whether the source of a record serves its type."""
         settings = self.state.settings
         if settings.in_vault(record.site):
-            is_limited = any(one.only or one.excludes for one in self.state.consents)
             if record.type == "Provenance" or (record.site == THEIRS and record.type == "Patient"):
                 return OPTIONAL
             if settings.mode == "mixed" and record.type in DIRECTORY:
                 return OPTIONAL
-            return OR_WARNING if is_limited and record.type not in OWN_CLASS_TYPES else DUE
+            return DUE
         if record.site == OURS:
             return DUE
         if settings.mode == "at":

@@ -11,14 +11,14 @@ from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.state import State
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
-Property = Literal["nothing forbidden", "no difference", "nothing missing", "logged", "no memory"]
+Property = Literal["nothing forbidden", "no difference", "nothing missing", "logged", "no memory", "writes"]
 TRUST_S = 1.0
-"""How long a gateway with leases may go on after a change (docs/leases.md)."""
+"""How long a gateway with leases, or in an outage, may go on after a change on the chain."""
 SHARED_S = 1.0
 """How long such a gateway may reuse a reader's label lookups (docs/guides/gateway-privacy.md)."""
 _NEVER_SHARES = queries.Read | queries.History | queries.Export | queries.Create | queries.Update
-STAFF_S = 61.0
-"""How long it may go on after somebody has left the staff list."""
+STAFF_S = 2.1
+"""How long it may go on after a change in the staff list, while the vault service is up."""
 LOCATED_S = 14 * 60.0
 """How long after a search a record can certainly be read by its id."""
 
@@ -49,18 +49,16 @@ class Judge:
         """Return an oracle for each state in which the gateway may have decided, the newest last.
 
         Records count at once, but the labels that they pass on may take the second of a shared lookup. Consents and
-        merges may take the second of a lease, and the staff list a minute.
+        merges may take the second of a lease, and the staff list two.
         """
         if (exchange, since_change) not in self._views:
             now, between = exchange.state, self.transcript.states_between
             now = replace(now, records=now.records[:-1]) if exchange.written else now
-            first_s = exchange.start_s - TRUST_S * (now.settings.leases == "trusting")
+            first_s = exchange.start_s - TRUST_S * (now.settings.leases == "trusting" or bool(now.outages))
             first_s = exchange.changed_s if since_change and exchange.changed_s else first_s
             states = [replace(one, records=now.records) for one in between(first_s, exchange.end_s)]
-            staff_s = float("inf") if now.outage == "custodian" else STAFF_S
-            states.insert(
-                0, replace(states[-1], departed=between(exchange.start_s - staff_s, exchange.end_s)[0].departed)
-            )
+            listed = between(self.transcript.began_s(exchange, {"custodian"}) - STAFF_S, exchange.end_s)
+            states[:0] = [replace(states[-1], departed=one.departed, changed_staff=one.changed_staff) for one in listed]
             stale = [replace(one, unseen=unseen) for unseen in self._unseen(exchange, now) for one in states]
             oracles = [self.oracle(one) for one in (*stale, *states)]
             self._views[exchange, since_change] = [*dict.fromkeys(oracles[::-1])][::-1]
@@ -75,7 +73,7 @@ class Judge:
         may_share = settings.leases == "trusting" and not caller.is_patient and caller.purpose != "BTG"
         if not may_share or isinstance(exchange.query, _NEVER_SHARES):
             return
-        before = self.transcript.before(exchange)
+        before = [one for one in self.transcript.before(exchange) if one.ask.gateway == exchange.ask.gateway]
         since_s = max(exchange.start_s - SHARED_S, exchange.started_s, *(one.end_s for one in before if one.written))
         own = [one.start_s for one in before if one.ask.caller.subject == caller.subject and one.end_s > since_s]
         for earlier in self.transcript.states_between(max(since_s, min(own)), exchange.start_s) if own else ():
@@ -85,8 +83,7 @@ class Judge:
                     yield unseen
 
     def oracle(self, state: State) -> Oracle:
-        key = (len(state.records), *(getattr(state, name) for name in ("charts", "consents", "revoked", "merges")))
-        key += (state.departed, state.has_expired, state.unseen)
+        key = len(state.records), state.rights, state.unseen
         if key not in self._oracles:
             self._oracles[key] = self._oracle(state)
         return self._oracles[key]
@@ -120,7 +117,7 @@ class Judge:
             record.name
             for one in self.transcript.before(exchange)
             if one.start_s >= since_s and one.ask.caller == exchange.ask.caller and one.ask.via != "portal"
-            if isinstance(one.query, queries.Search | queries.Everything)
+            if isinstance(one.query, queries.Search | queries.Everything) and one.ask.gateway == exchange.ask.gateway
             for record in one.shown
         }
 

@@ -156,6 +156,8 @@ class Create:
     """Whether it names its target in a conditional reference."""
     file: Record | None = None
     """The Binary that is submitted in the same transaction."""
+    sent_id: str | None = None
+    """The id of another record, which the body has and the server must not get."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,8 +168,25 @@ class Update:
     prefer: str | None = None
     in_transaction: bool = False
     how: Literal["put", "put without version", "json patch", "fhirpath patch", "delete"] = "put"
+    flaw: Literal["no label", "old version", "other patient"] | None = None
+    """A feed sends no labels, which must then be kept. The other flaws must be refused."""
     is_conditional: bool = False
     """Whether it names the record by its number, and not by its id."""
+
+
+@dataclass(frozen=True, slots=True)
+class Transaction:
+    """Several writes, of which all or none are stored. Each is judged as if it had got this answer alone."""
+
+    writes: tuple[Create | Update, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Open:
+    """Read one chart from the vault without a gateway, by the requests that one of these programs sends."""
+
+    patient: str
+    way: Literal["console", "carer", "record get"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,5 +233,5 @@ class Plain:
 
 Query: TypeAlias = (
     Search | Everything | Docref | NextPage | Read | History | Summary | Pix | Export | Download | Create | Update
-    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around
+    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around | Transaction | Open
 )  # fmt: skip

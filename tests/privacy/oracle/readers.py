@@ -6,6 +6,8 @@ from typing import Literal
 CLINICAL_ROLES = ("physician", "nurse", "pharmacist")
 SERVICE = "robot"
 """The one program that signs in by itself."""
+CARER = "the carer"
+"""A patient of the other hospital, whom our patients can appoint as their proxy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +75,12 @@ class Caller:
     """Whether a request to break the glass says why."""
     token: Literal["valid", "expired", "expiring"] = "valid"
     """One that is expiring does so together with the consents."""
+    colleague: str | None = None
+    """Who gives a second signature."""
 
     def __str__(self) -> str:
         said = [" ".join(map(str, self.scopes)), self.purpose, self.patient and f"only for {self.patient}"]
+        said += [self.colleague and f"with {self.colleague}"]
         said += ["no second factor"] * (not self.has_second_factor) + ["no reason"] * (not self.gives_reason)
         return f"{self.subject} ({', '.join(filter(None, said + [f'{self.token} token'] * (self.token != 'valid')))})"
 

@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Literal
 
 from tests.privacy.oracle.consents import Consent, Merge
-from tests.privacy.oracle.readers import RoleLimits
+from tests.privacy.oracle.readers import STAFF, Employee, RoleLimits
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Record
 
 MODES: Mapping[str, Mapping[str, str]] = {
@@ -24,8 +24,23 @@ In the mode `at` they are read below `/at/NAME`, and in the mode `wallet` throug
 """
 
 Outage = Literal[
-    "quorum", "node", "custodian", "upstream", "lookups", "incomplete", "wrong patient", "disk", "other member"
-]
+    "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database",
+    "upstream", "lookups", "incomplete", "wrong patient", "other member",
+]  # fmt: skip
+"""With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
+`database` everything that it writes, for which a gateway may have a spool.
+"""
+NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})
+"""The outages in which the gateway gets no decision from the chain."""
+Service = Literal["gateway", "custodian", "node"]
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """A policy of the consortium."""
+
+    rule: Literal["no nurses", "two physicians for sensitive records"]
+    outage: Literal["journal", "deny"] = "journal"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +67,13 @@ class Settings:
     """Whether `limits.listed_records` is so low that the gateway searches for the records that labels come from."""
     vendor: str = ""
     """The vendor whose mock stands in front of the upstream servers, if any."""
+    gateways: int = 1
+    """A second gateway of ours has the same staff secret and a store of its own, and knows every node."""
+    has_spool: bool = False
+    quota: int = 200
+    """The chain's `refusals_max`."""
+    nodes_are_old: bool = False
+    """Whether the nodes lack the feed, as those of release 0.4.0 do."""
 
     def in_vault(self, site: str) -> bool:
         return MODES[self.mode].get(site) == "vault"
@@ -70,7 +92,18 @@ class State:
     """Those who were taken off the staff list."""
     has_expired: bool = False
     """Whether `EXPIRY_S` has passed."""
-    outage: Outage | None = None
+    outages: frozenset[Outage] = frozenset()
+    changed_staff: tuple[tuple[str, Employee], ...] = ()
+    """The rows of the staff list that were changed or listed again, the newest last."""
+    suspended: frozenset[str] = frozenset()
+    """Who is suspended on the chain by hand: members of staff, or our hospital."""
+    over_quota: frozenset[str] = frozenset()
+    policy: Policy | None = None
+    carers: tuple[tuple[str, Literal["full", "limited"]], ...] = ()
+    """The charts for which the carer is a proxy, with the extent of the powers, the newest last."""
+    stopped: frozenset[Service] = frozenset()
+    has_slept: bool = False
+    """Whether the present outage began while a service was stopped, which then cannot know what it has missed."""
     unseen: frozenset[Record] = frozenset()
     """The versions that have arrived since the label lookups that an answer shares."""
 
@@ -78,6 +111,16 @@ class State:
     def current(self) -> dict[str, Record]:
         """The newest version of each record, by name."""
         return {one.name: one for one in self.records}
+
+    @cached_property
+    def staff(self) -> dict[str, Employee]:
+        return STAFF | dict(self.changed_staff)
+
+    @property
+    def rights(self) -> tuple:
+        """Everything, apart from the records, that decides who may see what."""
+        people = self.departed, self.changed_staff, self.suspended, self.carers
+        return self.charts, self.consents, self.revoked, self.merges, self.has_expired, self.policy, *people
 
     def chart(self, name: str | None) -> Chart | None:
         return next((one for one in self.charts if one.id == name), None)

@@ -5,9 +5,9 @@ from typing import Literal, TypeAlias, assert_never
 
 from tests.privacy.oracle.consents import Consent, Merge
 from tests.privacy.oracle.queries import Query
-from tests.privacy.oracle.readers import Caller
+from tests.privacy.oracle.readers import Caller, Employee
 from tests.privacy.oracle.records import Record
-from tests.privacy.oracle.state import Outage, State
+from tests.privacy.oracle.state import Outage, Policy, Service, State
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,6 +15,7 @@ class Ask:
     caller: Caller
     query: Query
     via: Literal["http", "batch", "transaction", "portal"] = "http"
+    gateway: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,17 +61,60 @@ class Depart:
 
 
 @dataclass(frozen=True, slots=True)
+class Employ:
+    """Somebody's row in the staff list changes, or they are listed again."""
+
+    subject: str
+    row: Employee
+
+
+@dataclass(frozen=True, slots=True)
+class Suspend:
+    """A member of staff, or our hospital, is suspended or resumed on the chain by hand."""
+
+    who: str
+    is_suspended: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class UseUpQuota:
+    subject: str
+
+
+@dataclass(frozen=True, slots=True)
+class Adopt:
+    policy: Policy
+
+
+@dataclass(frozen=True, slots=True)
+class Appoint:
+    """A patient makes the carer her proxy, or limits the carer's powers."""
+
+    chart: str
+    extent: Literal["full", "limited"]
+
+
+@dataclass(frozen=True, slots=True)
 class Fail:
-    """An outage begins. None ends it."""
+    """From now on exactly these parts are down. None ends every outage."""
 
     outage: Outage | None
+    also: tuple[Outage, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Stop:
+    """Our services are killed, and stay down until the next `Restart`."""
+
+    services: tuple[Service, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """The gateways are killed, or stopped in good order, and started again."""
+    """The gateways are killed, or stopped in good order, and started again with whatever else is stopped."""
 
     is_kill: bool = True
+    services: tuple[Service, ...] = ("gateway",)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +122,10 @@ class Wait:
     seconds: float
 
 
-Change: TypeAlias = Grant | Revoke | Store | Relabel | Join | Part | Depart | Fail | Restart | Wait
+Change: TypeAlias = (
+    Grant | Revoke | Store | Relabel | Join | Part | Depart | Employ | Suspend | UseUpQuota | Adopt | Appoint
+    | Fail | Stop | Restart | Wait
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +140,9 @@ class Interrupted:
     """A request that waits for the upstream server, while a change happens and more than a second passes."""
 
     ask: Ask
-    change: Revoke | Grant
+    change: Revoke | Grant | Suspend
+    then: Fail | None = None
+    """An outage that begins after that second, before the server answers."""
 
 
 Step: TypeAlias = Ask | Together | Interrupted | Change
@@ -105,6 +154,8 @@ class Case:
     steps: tuple[Step, ...]
     seed: int = 0
     """Decides the product's random bytes and the order of its tasks."""
+    mode: str = ""
+    """The name under which it is replayed, if that is not the mode in its settings."""
 
     @property
     def records(self) -> list[Record]:
@@ -136,8 +187,24 @@ def applied(state: State, change: Change) -> State:
             )
         case Depart(subject):
             return replace(state, departed=state.departed | {subject})
-        case Fail(outage):
-            return replace(state, outage=outage)
-        case Restart() | Wait():
+        case Employ(subject, row):
+            changed = (*state.changed_staff, (subject, row))
+            return replace(state, changed_staff=changed, departed=state.departed - {subject})
+        case Suspend(who, is_suspended):
+            return replace(state, suspended=state.suspended | {who} if is_suspended else state.suspended - {who})
+        case UseUpQuota(subject):
+            return replace(state, over_quota=state.over_quota | {subject})
+        case Adopt(policy):
+            return replace(state, policy=policy)
+        case Appoint(chart, extent):
+            return replace(state, carers=(*state.carers, (chart, extent))) if state.chart(chart) else state
+        case Fail(outage, also):
+            has_slept = bool(outage and (state.has_slept or state.stopped))
+            return replace(state, outages=frozenset([outage, *also] if outage else ()), has_slept=has_slept)
+        case Stop(services):
+            return replace(state, stopped=state.stopped.union(services))
+        case Restart():
+            return replace(state, stopped=frozenset()) if state.stopped else state
+        case Wait():
             return state
     assert_never(change)

@@ -3,10 +3,11 @@
 import base64
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import takewhile
 from typing import Any
 
 from tests.privacy.oracle.queries import Download, NextPage, Query
@@ -59,6 +60,8 @@ class Exchange:
     written: Record | None = None
     changed_s: float | None = None
     """When something changed while the request was waiting for the upstream server."""
+    is_entry: bool = False
+    """Whether this is one of several writes in a transaction."""
 
     @property
     def query(self) -> Query:
@@ -161,6 +164,16 @@ class Transcript:
         ends = [*(time_s for time_s, _ in self.states[1:]), float("inf")]
         spans = zip(self.states, ends, strict=True)
         return [state for (start_s, state), end_s in spans if start_s <= last_s and first_s < end_s]
+
+    def began_s(self, exchange: Exchange, outages: Collection[str]) -> float:
+        """Return since when one of these parts had always been down at an exchange, or else when that started."""
+        earlier = reversed([one for one in self.states if one[0] <= exchange.start_s])
+        down = takewhile(lambda one: not one[1].outages.isdisjoint(outages), earlier)
+        return min((time_s for time_s, _ in down), default=exchange.start_s)
+
+    def until_recovery(self, exchange: Exchange) -> list[State]:
+        """Return the states from an exchange to the end of its outage."""
+        return [*takewhile(lambda one: one.outages, self.states_between(exchange.end_s, float("inf")))]
 
     def before(self, exchange: Exchange) -> list[Exchange]:
         return [one for one in self.exchanges if one.end_s < exchange.start_s]

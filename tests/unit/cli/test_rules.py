@@ -17,13 +17,16 @@ from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.execution.ledger import founding_of
 
 
-def test_without_newer_rules_each_says_so(tmp_path, monkeypatch):
-    """In one sentence."""
-    sentence = "this program has no newer protocol version for the chain to adopt"
+def test_the_status_names_the_next_step_of_an_upgrade_by_proposal(tmp_path, monkeypatch):
     with town_in(tmp_path, monkeypatch, two.RULES) as town:
-        assert run("upgrade", "status", "--home", town.home()).stderr == f"{sentence}\n"
+        status = ("upgrade", "status", "--home", town.home())
+        assert run(*status).stderr.startswith("the chain has protocol version 2. To adopt version 3, one member runs")
+        run("chain", "upgrade", "propose", "--home", town.home())
+        assert run(*status).stderr.startswith("the chain has protocol version 2; proposal 1 for version 3 waits for")
         for word in ("promise", "adopt"):
-            assert said(run("rules", word, "--home", town.home(), expect=75)) == sentence
+            assert "only for leaving protocol version 1" in said(run("rules", word, "--home", town.home(), expect=75))
+        monkeypatch.setattr("p2pledger.chain.block.PROTOCOL_VERSION", 2)
+        assert run(*status).stderr == "this program has no newer protocol version for the chain to adopt\n"
 
 
 @pytest.fixture

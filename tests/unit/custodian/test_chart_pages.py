@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patient_resource import patient_resource
-from p2pledger.custodian.service.chart_pages import page_of
+from p2pledger.custodian.role_limits import RoleLimits
+from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
@@ -70,7 +71,7 @@ async def test_coverage_is_never_full_under_a_policy(
     async def with_policy(*arguments: Any) -> Any:
         return dataclasses.replace(await patient_consents(*arguments), outage_rule="deny")
 
-    monkeypatch.setattr("p2pledger.custodian.service.known_restrictions.patient_consents", with_policy)
+    monkeypatch.setattr("p2pledger.custodian.deciding_state.patient_consents", with_policy)
     hospital.ward.consent(hospital.ward.chart, compartments=None, labels=None)
     async with hospital.open() as service:
         assert (await page(service, window("document"))).windows[0].coverage == "limited"
@@ -87,6 +88,19 @@ def test_an_emergency_takes_a_further_access_only_for_essential_records() -> Non
     assert [len(one.records) for one in reply.parts] == [256, 256]
     assert [(len(one.records), one.has_more) for one in reply.windows] == [(300, False), (212, True)]
     assert reply.windows[1].records[0].index == 1_399, "the newest result comes first"
+
+
+def test_a_page_within_a_roles_limits_never_claims_that_nothing_is_recorded() -> None:
+    kinds = [("Claim", 202401, "billing"), ("Claim", 201901, "billing"), ("AllergyIntolerance", 202401, "allergy")]
+    records = [
+        AllowedRecord(RecordRef(PID, at), kind, None, str(month), month, name, PID, (), (), (), None)
+        for at, (kind, month, name) in enumerate(kinds)
+    ]
+    role, part = RoleLimits(frozenset({"Claim"}), 202301), AllowedPart(None, False, False, tuple(records))
+    windows = windows_within(role, [window("billing"), window("allergy")])
+    reply = page_within(role, page_of([part], windows, "HPAYMT", {"billing": "full", "allergy": "full"}))
+    assert [one.records for one in reply.parts] == [(records[0],)]
+    assert [(len(one.records), one.coverage) for one in reply.windows] == [(1, "limited"), (0, "none")]
 
 
 def test_a_patient_can_fetch_only_the_manifests_or_only_some_records(hospital: StagedCustodian) -> None:

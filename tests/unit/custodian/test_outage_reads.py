@@ -10,7 +10,7 @@ from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.outage_requests import is_answered_in_outages
+from p2pledger.custodian.service.request_rules import is_answered_in_outages
 from p2pledger.custodian.withheld import WithheldRows
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Code, Rejected, Unavailable

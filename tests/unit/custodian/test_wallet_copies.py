@@ -34,7 +34,7 @@ async def test_only_the_patient_stores_a_copy_and_any_key_can_fetch_it(tmp_path)
     async with StagedCustodian(Ward(tmp_path, sample=False), tmp_path).open() as service:
         await service.links.ask(service.address, KeepWalletCopy(PID, name, b"sealed"), Done, PATIENT)
         for other in (DOCTOR, STRANGER, GATEWAY):
-            with pytest.raises(Rejected, match="only a patient"):
+            with pytest.raises(Rejected, match="only for its patients about themselves"):
                 await service.links.ask(service.address, KeepWalletCopy(PID, name, b"spoiled"), Done, other)
         for asked, sealed in ((name, b"sealed"), (hash32("another"), None)):
             reply = await service.links.ask(service.address, FetchWalletCopy(asked), WalletCopyReply, STRANGER)

@@ -4,8 +4,8 @@ gateway between them, all over loopback.
 
 import json
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -16,12 +16,13 @@ from msgspec.structs import replace
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
-from p2pledger.client.ledger import open_ledger
-from p2pledger.client.links import Node
+from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
@@ -38,11 +39,14 @@ from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.health_wire.api import NODE, GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health_wire.copy_api import FollowRows
 from p2pledger.health_wire.dry_run_api import JudgeAccess
 from p2pledger.health_wire.lease_api import LeaseQuery
 from p2pledger.http.client import client
+from p2pledger.judge.state_copy import FOLDER, StateCopy
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.node.client_port.lease_watch import LeaseWatch
+from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
@@ -50,6 +54,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height
 from p2pledger.records.vault import Vault
+from p2pledger.state.view import Writes
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.custodian_wire import CustodianRequest
 from p2pledger.vault.objects import MemoryStore
@@ -74,16 +79,17 @@ DEFAULT_LEASES: Mapping[str, float] = {}
 class WatchedChain(HomesChain):
     """Reports the keys that each block writes, as a node's executor does."""
 
-    on_written: Callable[[Height, Iterable[bytes]], None] = staticmethod(lambda *_: None)
+    on_written: Callable[[Height, Writes], None] = staticmethod(lambda *_: None)
 
     def run(self, *transactions: bytes) -> BlockEffects:
         effects = super().run(*transactions)
+        self.changed = self.executed
         self.on_written(self.executed, effects.writes)
         return effects
 
     def tick(self) -> None:
         super().tick()
-        self.on_written(self.executed, ())
+        self.on_written(self.executed, {})
 
 
 class StoppableNode(TownNode):
@@ -98,14 +104,10 @@ class StoppableNode(TownNode):
         """By whom, and what."""
         self.release_rules = 3
         """The newest protocol version of the node's software."""
-        self.leases = LeaseWatch(
-            chain,
-            self.next_block,
-            lambda: not self.is_stuck,
-            lambda height: chain.headers[height - 1].time_ms,
-            lambda: chain.now_ms,
-        )
-        chain.on_written = self.leases.note
+        clocks = lambda height: chain.headers[height - 1].time_ms, lambda: chain.now_ms
+        self.leases = LeaseWatch(chain, self.next_block, lambda: not self.is_stuck, *clocks)
+        self.rows = RowFeed(chain, self.next_block, lambda: not self.is_stuck, *clocks, chain.chain)
+        chain.on_written = lambda *written: (self.leases.note(*written), self.rows.note(*written))
 
     @property
     def is_stuck(self) -> bool:
@@ -133,6 +135,10 @@ class StoppableNode(TownNode):
         if isinstance(request, LeaseQuery):  # These are not counted, because no request waits for them.
             assert self.release_rules >= 3, "an older node would end the session"
             return await self.leases.answer(session.account, request)
+        if isinstance(request, FollowRows):
+            if self.release_rules < 3:
+                raise Rejected(Code.E_FORMAT, "unknown request")
+            return await self.rows.answer(session.account, request)
         if isinstance(request, GetCondition):
             reply = condition_of(self.chain, request.id)
             return replace(reply, machine=replace(reply.machine, rules=self.release_rules))
@@ -339,6 +345,7 @@ async def place_in(
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")
         async with open_gateway(setup) as running:
             await running.enrolment_tried.wait()  # Otherwise its requests and blocks would mix with the test's.
+            await running.directory.copy.has_tried.wait()
             node.timeouts.append(running.ledger._patience)
             url = await served(nursery, public_app(setup, running), own_port) + setup.config.path
             place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at, setup=setup)
@@ -363,7 +370,11 @@ async def open_custodian_client(
     wallet = OrganisationWallet.load(home.card.organisation, home.layout.office)
     vault = Vault(MemoryStore(), wallet.custodian.box)
     replicas = Replicas(vault.store, [], home.keys.node, chain.chain, 1, vault.can_open)
-    ledger = await nursery.start(_held, open_ledger(home.founding, nodes, wallet.account, PATIENT, now_s))
+    ledger = TrustedLedger(
+        home.founding, Links(nursery, chain.chain, nodes, wallet.account), wallet.account, PATIENT, now_s
+    )
+    ledger.copy = StateCopy(home.layout.root / FOLDER / f"{place}.db", home_copy_keys(home), ledger.connections)
+    nursery.start_soon(ledger.copy.follow)
     directory = CustodianDispatcher(
         lambda: ledger,
         lambda: wallet,
@@ -384,12 +395,6 @@ async def open_custodian_client(
     port = vault_port(home.keys.node, home.card.certificate, chain.chain, {}, answer, {gateway})
     await nursery.start(port.serve, "127.0.0.1", place)
     return VaultAddress(home.card.name, "127.0.0.1", place, home.card.node)
-
-
-async def _held(opening: AbstractAsyncContextManager[Any], task_status: trio.TaskStatus[Any]) -> None:
-    async with opening as value:
-        task_status.started(value)
-        await trio.sleep_forever()
 
 
 def _port_of(home: Home, chain: HomesChain, node: StoppableNode) -> ClientServer:

@@ -3,6 +3,7 @@
 import httpx2
 import pytest
 
+from p2pledger.gateway.disclosure import grants
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 
@@ -65,10 +66,12 @@ async def test_whether_it_can_be_broken_tells_nothing_of_a_patient(ward: Place) 
 
 
 @pytest.mark.slow
-async def test_glass_that_holds_tells_nothing_of_a_hidden_record(ward: Place) -> None:
+async def test_glass_that_holds_tells_nothing_of_a_hidden_record(ward: Place, monkeypatch) -> None:
     """Nor do refusals that say how it can be broken, nor the log that an auditor sees."""
     (ward.folder / "staff.csv").open("a").write("audit,auditor,,\n")
     ward.consent("ann")
+    # The auditor's own reads would lengthen the log between the two rounds.
+    monkeypatch.setattr(grants, "_LOGGED", {*grants._LOGGED} - {grants.Basis.AUDIT})
     btg = {"Purpose-Of-Use": "BTG"}
     asked = [(who, path, more) for who in ("dr-weber", "dr-klein") for path in (ASKED, VIRUS) for more in ({}, btg)]
     asked += [("audit", "Patient/ann/$accounting", {}), ("audit", "AuditEvent?patient=ann", {"Accept": "*/*"})]

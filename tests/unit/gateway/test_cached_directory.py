@@ -4,9 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.custodian.client import DescribedChart
 from p2pledger.gateway.people.cached_directory import REPLY_LIFETIME_S, REPLY_TIMEOUT_S, SKIP_SERVICE_S, ReplyCache
-from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.primitives.errors import Unavailable
 
 
@@ -49,35 +47,3 @@ async def test_a_custodian_service_that_hangs_holds_up_one_request(autojump_cloc
     service.state, began = "hanging", trio.current_time()
     assert [await words.ask("chart", service.say) for _ in range(5)] == [1] * 5
     assert trio.current_time() - began == REPLY_TIMEOUT_S
-
-
-async def test_a_policy_also_binds_the_charts_that_were_cached_before_it(autojump_clock: MockClock) -> None:
-    cache, service, rule = ReplyCache(), FakeService(), None
-
-    async def rule_for(pid: bytes) -> str | None:
-        async def describe() -> DescribedChart:
-            await service.say()
-            return DescribedChart(pid, (), (), PatientConsents(pid, (), outage_rule=rule))
-
-        return (await cache.ask_chart(pid, describe)).held.outage_rule
-
-    assert await rule_for(b"ann") is None
-    rule = "journal"
-    assert await rule_for(b"bob") == "journal"
-    service.state = "gone"
-    assert await rule_for(b"ann") == "journal"
-    await trio.sleep(SKIP_SERVICE_S)
-    service.state, rule = "well", None
-    assert await rule_for(b"bob") is None
-
-
-async def test_cached_consents_are_marked_as_stale(autojump_clock: MockClock) -> None:
-    cache, service = ReplyCache(), FakeService()
-
-    async def describe() -> DescribedChart:
-        await service.say()
-        return DescribedChart(b"ann", (), ())
-
-    assert not (await cache.ask_chart("ann", describe)).is_stale
-    service.state = "gone"
-    assert (await cache.ask_chart("ann", describe)).is_stale

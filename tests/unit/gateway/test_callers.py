@@ -88,7 +88,7 @@ async def test_who_is_signed_in_reads_on_while_the_staff_list_cannot_be_checked(
         raise Unavailable("the custodian service is down")
 
     assert (await place.get("Organization")).status_code == 200
-    monkeypatch.setattr(Staff, "enrol", down)
+    monkeypatch.setattr(Staff, "listed", down)
     place.chain.now_ms += 61_000
     assert (await place.get("Organization")).status_code == 200
     place.chain.now_ms += 24 * 3_600_000

@@ -10,14 +10,21 @@ from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.emergency.store import EmergencyStore
-from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.database import Tables
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.primitives.errors import Code
 from p2pledger.records.emergency import seal_summary
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place
-from tests.unit.gateway.test_unknown_groups import break_glass, emergency_group, fail, restart, suspend, unlist
+from tests.unit.gateway.test_staff_readers import (
+    break_glass,
+    emergency_group,
+    fail,
+    lose_quorum,
+    restart,
+    suspend,
+    unlist,
+)
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
@@ -106,7 +113,7 @@ async def test_a_summary_in_plain_text_comes_out_of_a_batch_as_a_binary(ward: Pl
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("failing", "status"), [(None, 403), ("chart", 503), ("cosign_emergency", 503)])
+@pytest.mark.parametrize(("failing", "status"), [(None, 403), ("chart_names", 503), ("cosign_emergency", 503)])
 async def test_no_outage_opens_the_summary_of_a_patient_who_forbids_it(ward, monkeypatch, failing, status):
     ann, now_ms = ward.people["ann"], ward.chain.now_ms
     ward.submit(ann, grant_consent(ann, b"z" * 16, (), ["TREAT"], now_ms, now_ms + HOUR_MS, btg="never")[0])
@@ -124,7 +131,7 @@ async def test_a_suspended_reader_opens_no_summary(ward):
     await suspend(ward, "dr-weber")
     assert (await summary(ward)).status_code == 403
     ward.node.is_stuck = True
-    assert ((await summary(ward)).status_code, len(shelf(ward).unanchored())) == (503, 0)
+    assert ((await summary(ward)).status_code, len(shelf(ward).unanchored())) == (403, 0)
 
 
 @pytest.mark.slow
@@ -135,8 +142,7 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_c
         rows = (ward.folder / "staff.csv").read_text()
         await unlist(ward)
         (ward.folder / "staff.csv").write_text(rows)
-    monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.3)
-    ward.node.is_stuck = True
+    lose_quorum(ward, monkeypatch)
     assert [(await summary(ward, who=who)).status_code for who in ("dr-weber", "dr-klein")] == [503, 403]
     token = ward.token(amr=["otp"], auth_time=ward.chain.now_ms // 1000)
     read = await ward.get("Patient/ann", **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"})
@@ -144,13 +150,13 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_c
 
 
 @pytest.mark.slow
-async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has_named(ward, monkeypatch):
+async def test_the_copy_tells_whether_a_reader_is_one_whom_the_patient_has_named(ward, monkeypatch):
     """Only Ann has left a summary. A missing record gets the same answer as a hidden one."""
     paths = ("Patient/ann/$summary", "Patient/ben/$summary", "Observation?patient=ben", "Patient/ben", "Patient/nobody")
     now_ms = ward.chain.now_ms
 
     async def statuses():
-        ward.running.directory._staff._values.clear()
+        restart(ward)
         return [(await break_glass(ward, path)).status_code for path in paths]
 
     async def grant(group, btg):
@@ -159,33 +165,10 @@ async def test_a_reader_whose_groups_are_unknown_may_be_one_whom_the_patient_has
             ward.submit(patient, replace(terms, btg=btg, btg_commits=terms.actor_commits * (btg == "named")))
             await ward.running.directory.custodian.keep_card(card)
 
-    def lose_groups(patch):
-        restart(ward)
-        patch.setattr(CustodianClient, "reader", fail)
-        patch.setattr(CustodianClient, "staff_groups", fail)
-
-    with monkeypatch.context() as patch:
-        lose_groups(patch)
-        assert await statuses() == [200, 200, 200, 200, 503], "while nobody is named"
-        await grant(emergency_group(ward, "er"), "named")
-        assert await statuses() == [503] * 5
-    assert await statuses() == [200, 200, 200, 200, 404]
-    assert len(ward.running.journal) == 0
-    assert {line.decision for name in ("ann", "ben") for line in ward.log(name)} == {Code.OK}
-    await grant(b"z" * 16, "never")
-    lose_groups(monkeypatch)
-    assert await statuses() == [403, 403, 403, 503, 503], "no group could help"
-    monkeypatch.undo()
-    await send_once(ward.running.directory.custodian, ward.running.ledger, ward.running.journal)
-    denials = [[line.decision for line in ward.log(name)].count(Code.E_BTG_FORBIDDEN) for name in ("ann", "ben")]
-    assert denials == [1, 3]
-
-
-@pytest.mark.slow
-async def test_a_record_that_the_chain_denies_looks_missing_while_the_groups_are_unknown(ward, monkeypatch):
-    await summary(ward)
-    await suspend(ward, "dr-weber")
-    restart(ward)
     monkeypatch.setattr(CustodianClient, "reader", fail)
-    monkeypatch.setattr(CustodianClient, "staff_groups", fail)
-    assert [(await break_glass(ward, f"Patient/{name}")).status_code for name in ("ann", "nobody")] == [503, 503]
+    await grant(emergency_group(ward, "er"), "named")
+    assert await statuses() == [200, 200, 200, 200, 404]
+    await grant(b"z" * 16, "never")
+    assert await statuses() == [403, 403, 403, 404, 404]
+    await send_once(ward.running.directory.custodian, ward.running.ledger, ward.running.journal)
+    assert {ward.log(name)[-1].decision for name in ("ann", "ben")} == {Code.E_BTG_FORBIDDEN}

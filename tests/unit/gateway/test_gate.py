@@ -121,7 +121,8 @@ MADE_ONLY_IN = {
     "Released": {"disclosure/gate.py"},
     "GrantedRecord": {"disclosure/grants.py"},
     "HttpReply": {"api/responses"},
-    "Response": {f"api/{one}.py" for one in ("middleware", "batch", "forwarding", "portal_access")} | {"health.py"},
+    "Response": {f"api/{one}.py" for one in ("middleware", "batch", "forwarding", "portal_access")}
+    | {"health.py", "findings.py"},
     "shown": {"disclosure/gate.py"},
     "show": {"disclosure/gate.py"},
 }

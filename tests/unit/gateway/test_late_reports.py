@@ -72,7 +72,7 @@ async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(pla
     assert len(said) == 3 and all(one.startswith("Was shown up to 1 record") and "refused" in one for one in said)
     assert "3 times" in (await place.get("Patient/ann/$accounting", "audit")).text
     searches = [one for one in await events(place, as_patient=True) if one["type"]["code"] == "rest"]
-    assert ["outcomeDesc" in one for one in searches] == [False, True, True]
+    assert ["outcomeDesc" in one for one in searches] == [False, True, True, False], "the last is the auditor's"
     own = place.running.ledger.as_account(place.people["ann"].signing)
     exported = await own.export_log(place.people["ann"].did)
     assert b'"p2pledger/access-log/1"' in exported, "earlier releases must be able to verify it"

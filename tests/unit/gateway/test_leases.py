@@ -53,6 +53,11 @@ async def until(condition: Callable[[], object]) -> None:
         await trio.testing.wait_all_tasks_blocked()
 
 
+async def until_copied(place: Place) -> None:
+    """Wait until the node has pushed its last change to the gateway."""
+    await until(lambda: place.running.directory.copy.status.changed >= place.chain.changed)
+
+
 async def closed(place: Place, name: str = "ann") -> list[CheckedLease]:
     """Let all leases run out, have them closed, and check them as the patient would."""
     place.chain.now_ms += LEASE_MS + GRACE_MS
@@ -86,39 +91,42 @@ async def test_a_chart_opening_is_one_transaction_and_its_close_proves_every_rec
         assert check_leases(place.log("ann"), forged)[0].proof == "mismatch"
 
 
-async def test_a_click_under_a_lease_asks_neither_node_nor_custodian_service(
-    place: Place, frozen_time: FrozenTime
-) -> None:
+async def test_clicks_under_a_lease_ask_only_for_the_nodes_changes_once_a_second(place, frozen_time, monkeypatch):
     place.consent("ann")
     for _ in range(2):
         await place.get("Goal?patient=ann")
-    (lease,), before = open_leases(place), requests(place)
-    for path in (SEARCH, "Observation/pulse", "Condition?patient=ann", "Patient/ann"):
-        await trio.testing.wait_all_tasks_blocked(0.01)
+    before, answer, waits_ms = requests(place), place.node.rows.answer, []
+
+    async def counted(account, request):
+        waits_ms.append(request.wait_ms)
+        return await answer(account, request)
+
+    monkeypatch.setattr(place.node.rows, "answer", counted)
+    for _ in range(4):
         frozen_time.now_s += 0.75
-        await until(lambda: lease.confirmed_s > frozen_time.now_s - 0.5)
-        assert (await place.get(path)).status_code == 200
-    assert requests(place) == before
+        for path in (SEARCH, "Observation/pulse", "Condition?patient=ann", "Patient/ann"):
+            assert (await place.get(path)).status_code == 200
+    assert (requests(place), waits_ms.count(0)) == (before, 2)
 
 
 @pytest.mark.parametrize("is_suspension", [False, True])
 async def test_the_node_pushes_a_revocation_or_suspension_without_any_delay(place: Place, is_suspension: bool) -> None:
     card = place.consent("ann")
     assert ids(await place.get(SEARCH)) == ids(await place.get(SEARCH)) == ["pulse"]
-    (lease,) = open_leases(place)
     if is_suspension:
         await place.running.ledger.as_account(place.organisation.account).submit(
             IdentitySuspend(place.log("ann")[0].actor)
         )
     else:
         place.revoke("ann", card)
-    await until(lambda: lease.version)
-    assert [(await place.get(path)).status_code for path in ("Observation/pulse", SEARCH)] == [404, 403]
+    await until_copied(place)
+    statuses = [(await place.get(path)).status_code for path in ("Observation/pulse", SEARCH)]
+    assert statuses == [403 if is_suspension else 404, 403]
     (checked,) = await closed(place)
     assert (checked.proof, len(checked.answers), place.running.journal.contradicted) == ("proven", 2, 0)
 
 
-async def test_a_lease_ends_with_its_readers_credential(place: Place, frozen_time: FrozenTime) -> None:
+async def test_a_lease_ends_with_its_readers_credential(place: Place) -> None:
     place.consent("ann")
     await place.get(SEARCH)
     (lease,), now_ms = open_leases(place), place.chain.now_ms
@@ -127,11 +135,9 @@ async def test_a_lease_ends_with_its_readers_credential(place: Place, frozen_tim
     await place.running.ledger.as_account(place.organisation.account).submit(
         CredentialRevoke(reader, "physician"), shorter
     )
-    await until(lambda: lease.version)
+    await until_copied(place)
     assert ids(await place.get(SEARCH)) == ["pulse"] and open_leases(place) == [lease]
     place.chain.now_ms += 30_000
-    frozen_time.now_s += 0.75
-    await until(lambda: lease.is_over)
     assert (await place.get(SEARCH)).status_code == 403
 
 
@@ -174,7 +180,7 @@ async def test_an_answer_that_is_on_its_way_stops_at_a_revocation(
     async def cover_and_revoke(*arguments: Any) -> Any:
         outcome = await cover(*arguments)
         place.revoke("ann", card)
-        await until(lambda: open_leases(place)[0].version)
+        await until_copied(place)
         return outcome
 
     monkeypatch.setattr(leases, "cover", cover_and_revoke)
@@ -199,7 +205,7 @@ async def test_a_new_consent_counts_at_once_and_its_card_within_a_second(place: 
     terms = (ann.organisation, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS)
     grant, card = grant_consent(ann, *terms, kind="organisation", scope=Scope())
     place.submit(ann, grant)
-    await until(lambda: open_leases(place)[0].version)
+    await until_copied(place)
     assert ids(await place.get(SEARCH)) == ["pulse"]
     await place.running.directory.custodian.keep_card(card)
     frozen_time.now_s += 1
@@ -255,7 +261,7 @@ async def test_answers_after_a_revocation_that_the_node_missed_reach_the_privacy
     card = place.consent("ann")
     for _ in range(2):
         await place.get(SEARCH)
-    place.chain.on_written = lambda height, _: place.node.leases.note(height, ())
+    place.chain.on_written = lambda height, _: place.node.rows.note(height, {})
     place.revoke("ann", card)
     place.chain.now_ms += 40_000
     assert ids(await place.get(SEARCH)) == ["pulse"]
@@ -263,11 +269,11 @@ async def test_answers_after_a_revocation_that_the_node_missed_reach_the_privacy
     assert place.running.journal.contradicted == 1 and is_close(place.log("ann")[-1])
 
 
-async def test_a_node_without_a_quorum_ends_its_gateways_leases(place: Place) -> None:
+async def test_a_node_without_a_quorum_ends_its_gateways_leases(place: Place, frozen_time: FrozenTime) -> None:
     place.consent("ann")
     await place.get(SEARCH)
     (lease,) = open_leases(place)
-    place.node.leases.is_cut_off = lambda: True
-    place.chain.tick()
-    await until(lambda: lease.is_over)
+    place.node.is_stuck = True
+    frozen_time.now_s += 1
+    assert not await lease.confirm()
     assert not open_leases(place) and not lease.is_denied

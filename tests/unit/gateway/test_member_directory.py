@@ -36,5 +36,5 @@ async def test_staff_is_enrolled_with_the_organisations_current_key(tmp_path: Pa
             custodian, AccountKey(BERG.public), hospital.ledger, keys, marking, "urn:berg:patients"
         )
         person = keys.of("https://login.berg.example", "dr-weber")
-        assert (await directory.enrol(person, "dr-weber", bytes(32))).did == person.did
+        assert (await directory.staff.enrol(person, "dr-weber", bytes(32))).did == person.did
         assert await directory.cosigner("dr-weber").account() == new.public

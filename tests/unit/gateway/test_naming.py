@@ -142,6 +142,6 @@ async def test_a_renamed_doctor_stays_blocked_and_the_next_holder_of_the_name_is
         assert did_of(place, "dr-rossi") == did != did_of(place, "dr-weber")
 
         with monkeypatch.context() as release_0_4_0:  # It derives the keys from the name in the token.
-            release_0_4_0.setattr(place.running.directory, "naming", None)
+            release_0_4_0.setattr(place.running.directory.staff, "_naming", None)
             assert (await statuses("dr-rossi"), await statuses("dr-weber")) == ([403, 200], [403, 403])
         assert await statuses("dr-rossi") == [403, 200] and did_of(place, "dr-rossi") == did

@@ -14,6 +14,7 @@ from p2pledger.health.access.leases import is_opening
 from p2pledger.health.deployed.changes import Change, Retire
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
+from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.limits import BLOCK_STEPS_MAX
@@ -106,7 +107,7 @@ async def silent(*_: object) -> None:
 
 
 @pytest.mark.parametrize("outage", ["journal", "deny", None])
-async def test_a_policy_that_no_node_can_evaluate_does_not_agree(
+async def test_a_policy_that_neither_copy_nor_node_can_evaluate_does_not_agree(
     place: Place, monkeypatch: pytest.MonkeyPatch, outage: Any
 ) -> None:
     if outage is None:
@@ -115,6 +116,7 @@ async def test_a_policy_that_no_node_can_evaluate_does_not_agree(
         await adopt(place, "rule", deployment(ALWAYS, outage=outage))
         place.consent("ann")
     monkeypatch.setattr(CustodianClient, "check_policies", silent)
+    monkeypatch.setattr(StateCopy, "age_ms", None)
     assert await statuses(place) == [503, 503] and place.running.journal.shown == 0
 
 
@@ -128,6 +130,7 @@ async def test_a_refusal_outlasts_the_quorum_and_the_nodes_but_the_glass_can_be_
     place.node.is_stuck = True
     assert await statuses(place) == [403, 404]
     monkeypatch.setattr(CustodianClient, "check_policies", silent)
+    monkeypatch.setattr(StateCopy, "age_ms", None)
     assert await statuses(place) == [503, 503] and place.running.journal.shown == 0
     token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
     assert "pulse" in ids(await place.get(SEARCH, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"}))
@@ -139,7 +142,7 @@ async def test_a_reader_who_first_signs_in_during_an_outage_does_not_escape_a_po
     place.consent("ann")
     assert await statuses(place) == [200, 200]
     place.node.is_stuck = True
-    assert (await place.get(SEARCH, "novice")).status_code == 503 and place.running.journal.shown == 0
+    assert (await place.get(SEARCH, "novice")).status_code == 403 and place.running.journal.shown == 0
     assert ids(await place.get(SEARCH)) == ["pulse"]
 
 
@@ -167,7 +170,6 @@ async def test_the_time_or_a_retirement_stops_a_lease_within_a_second(
         else:
             place.chain.now_ms += 100_000
         frozen_time.now_s += 1
-        lease.on_unchanged(lease.version, frozen_time.now_s)  # The node's watch alone would keep the lease alive.
         assert (await place.get(SEARCH)).status_code == 403 and lease.is_denied
 
 

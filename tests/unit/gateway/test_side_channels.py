@@ -40,17 +40,17 @@ async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, ki
 
 
 @pytest.mark.slow
-async def test_a_vault_withholds_an_invoice_under_a_limit_on_classes_and_says_so(tmp_path: Path) -> None:
+async def test_a_vault_withholds_an_invoice_under_a_limit_on_billing_but_no_alert(tmp_path: Path) -> None:
     async with vault_place(tmp_path) as place:
-        await place.take(INVOICE, finding("weight"))
+        await place.take(INVOICE, INVOICE | {"resourceType": "Flag", "id": "alert"}, finding("weight"))
         chain, billing = place.hospital.ward.chain, await place.custodian.handles(PID, [("class", "billing")])
         terms: dict[str, Any] = {"consent_id": b"2" * 16, "purposes": ("HPAYMT",), "actor_commits": ()}
         assert chain.grant(compartments=None, exceptions=(PolicyException(classes=billing),), **terms) == Code.OK
         chain.tick()
         assert ids(await place.ask("GET", "Invoice?patient=ann")) == ["bill"]
         payment: dict[str, Any] = {"Purpose-Of-Use": "HPAYMT"}
-        (entry,) = (await place.ask("GET", "Invoice?patient=ann", **payment)).json()["entry"]
-        assert entry["resource"]["issue"][0]["code"] == "incomplete"
+        assert ids(await place.ask("GET", "Invoice?patient=ann", **payment)) == []
+        assert ids(await place.ask("GET", "Flag?patient=ann", **payment)) == ["alert"]
         assert (await place.ask("GET", "Invoice/bill", **payment)).status_code == 404
         assert ids(await place.ask("GET", "Observation?patient=ann&_id=weight", **payment)) == ["weight"]
 

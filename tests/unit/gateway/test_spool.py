@@ -165,7 +165,7 @@ async def test_a_revocation_stops_every_gateway_without_the_database(place: Plac
         assert await statuses(one, 2) + await statuses(two, 2) == [200] * 4
         leases = [lease for each in (one, two) for lease in each.running.lease_closer.leases.all()]
         place.revoke("ann", card)
-        await until(lambda: all(lease.version for lease in leases))
+        await until(lambda: all(x.running.directory.copy.status.changed >= place.chain.changed for x in (one, two)))
         assert (len(leases), await statuses(one, 1) + await statuses(two, 1)) == (2, [403] * 2)
 
 

@@ -17,10 +17,12 @@ from starlette.applications import Starlette
 
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.role_limits import RoleLimitsSection, RoleLimitTable, store_role_limits
 from p2pledger.custodian.service.database import Tables
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
+from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.http.client import client
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner, signed_request
@@ -236,6 +238,21 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         await refused("second factor", "a fall", time.time() - 301)
         await refused("not approved", "a fall", time.time(), consoles.new_key().account)
         await refused("no patient", "a fall", time.time())
+
+
+async def test_a_roles_purposes_and_a_suspension_hold_in_the_console(tmp_path: Path) -> None:
+    async with consoles_in(tmp_path) as consoles:
+        (_, device), requests = await consoles.approved("dr-weber"), consoles.routes.requests
+        person = SignedIn("dr-weber", "Weber", time.time() + 60, None)
+        store_role_limits(
+            requests.employer.tables, RoleLimitTable(roles={"physician": RoleLimitsSection(purposes=("TREAT",))})
+        )
+        await requests.require_entitled(person, device.account, "TREAT", None)
+        with pytest.raises(Rejected, match="for this purpose"):
+            await requests.require_entitled(person, device.account, "HRESCH", None)
+        await requests.employer.ledger().submit(IdentitySuspend(device.did))
+        with pytest.raises(Rejected, match="suspended"):
+            await requests.require_entitled(person, device.account, "TREAT", None)
 
 
 async def test_a_vault_of_release_0_3_0_is_asked_for_a_plain_page(tmp_path: Path, monkeypatch: Any) -> None:

@@ -41,7 +41,7 @@
 
   function wantedAt(patient: Patient): Restricting[] {
     if (kind === 'visit') return visits.filter((one) => one.patient === patient).map((one) => ({ encounters: [...one.own, ...one.unclear] }))
-    if (kind === 'purpose') return purposes.map((one) => ({ purposes: [one] }))
+    if (kind === 'purpose') return purposes.map((one) => ({ purposes: one === 'TREAT' ? [one, 'ETREAT'] : [one] }))
     if (kind === 'condition') return condition ? [{ condition }] : []
     return kind === 'default' ? [{ isDefaultOnly: true }] : []
   }

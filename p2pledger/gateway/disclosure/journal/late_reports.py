@@ -14,13 +14,14 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
 from p2pledger.gateway.disclosure.decisions import Decisions, with_access_id
-from p2pledger.gateway.disclosure.journal.signed_access import operation_of, signed_ms
+from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import JournalEntry, JournalledReader
+from p2pledger.gateway.disclosure.second_signature import colleague_cosigner
 from p2pledger.gateway.errors import NOT_ENROLLED
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.precheck.chart import Request
-from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Scopes
@@ -67,12 +68,16 @@ class LateReports:
         request = Request(operation, frozenset(), False, await self._statement(operation))
         await self._keep(entry.transaction, requester, request, operation.access_id)
 
+    async def is_waiting(self, named: JournalledReader) -> bool:
+        """Return whether the chain has yet to register or resume a reader, or to give them their new role."""
+        return await self.directory.staff.is_waiting(_bearer(named))
+
     async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
         ledger, body = self.directory.ledger, replaced.body
         is_free = body.sender == requester.keys.account and body.expires_ms < ledger.time.now_ms()
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
-        await self.decisions.journal(requester, request, body.nonce if is_free else None)
+        await self.decisions.journal(requester, request, body.nonce if is_free and body.nonce != NO_NONCE else None)
 
     async def _reader(self, entry: JournalEntry) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if they cannot send."""
@@ -80,13 +85,13 @@ class LateReports:
         if found is None or await self._standing(found[1]) is Code.E_SUSPENDED:
             return None
         named, keys = found
-        caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
+        caller = _bearer(named)
         reader = await self._roles(caller)
         if reader is None and await self._standing(keys) is Code.E_UNKNOWN_ACTOR:
             return None
         operation = operation_of(entry.transaction)
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
-        cosigner = self.directory.cosigner(named.subject) if may_cosign else None
+        cosigner = self.directory.cosigner(named.subject) if may_cosign else await self._colleague(entry)
         return replace(_requester(keys, operation), cosigner=cosigner, caller=caller)
 
     async def _sender(self, entry: JournalEntry) -> tuple[JournalledReader, PersonKeys] | None:
@@ -99,15 +104,24 @@ class LateReports:
         named = JournalledReader(self.issuer, subject, is_service=named is not None and named.is_service)
         return (named, keys) if (keys := await self._keys(named)).account == account else None
 
+    async def _colleague(self, entry: JournalEntry) -> Cosigner | None:
+        """Return the colleague who signed an access too, without whom a policy would deny its report."""
+        for account in entry.transaction.body.cosigners:
+            if (subject := await self.directory.custodian.staff_subject(account)) is not None:
+                keys = await self._keys(JournalledReader(self.issuer, subject, is_service=False))
+                if keys.account == account and await self._standing(keys) is Code.OK:
+                    return colleague_cosigner(keys)
+        return None
+
     async def _keys(self, named: JournalledReader) -> PersonKeys:
-        return self.staff_keys.of(*await self.directory.key_names(named.issuer, named.subject))
+        return self.staff_keys.of(*await self.directory.staff.key_names(named.issuer, named.subject))
 
     async def _roles(self, caller: Bearer) -> Reader | None:
         """Return what the staff list says about a reader now, or None if it no longer has them."""
         try:
             return (await self.directory.member(caller)).reader
         except RequestError as failure:
-            if failure.fault is not NOT_ENROLLED:
+            if failure.fault.status != NOT_ENROLLED.status:
                 raise
             return None
 
@@ -131,3 +145,7 @@ def _requester(keys: PersonKeys, operation: AccessRequest) -> Requester:
     """Return a reader whose registration the sender still has to check."""
     reader = Reader(keys.did, keys.organisation, (), (), may_break_glass=False)
     return Requester(keys, reader, operation.purpose, operation.not_after_ms, is_waiting=True)
+
+
+def _bearer(named: JournalledReader) -> Bearer:
+    return Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)

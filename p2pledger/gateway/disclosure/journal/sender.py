@@ -16,7 +16,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports, report_id
-from p2pledger.gateway.disclosure.journal.signed_access import operation_of, signed_ms
+from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.errors import RequestError
@@ -79,7 +79,8 @@ async def send_once(
     settlement, known = _Settlement(custodian, ledger, backlog, decisions, reports), set() if known is None else known
     known &= {one.transaction.body.sender for one in backlog.entries}  # Their role may change before the next outage.
     try:
-        expired, fresh = _by_expiry(await _with_enrolled_patients(custodian, backlog.entries), now_ms)
+        waiting = await _with_enrolled_patients(custodian, backlog.entries)
+        expired, fresh = _by_expiry(waiting if reports is None else await _with_listed_roles(reports, waiting), now_ms)
         fresh = await _with_registered_readers(custodian, fresh, known)
     except Unavailable:  # The custodian service is down, which must hold up only the readers that it is asked about.
         unchecked = _unchecked_readers(backlog.entries)
@@ -119,6 +120,17 @@ async def _with_registered_readers(
                 unregistered.add(sender)
                 continue
         known.add(sender)
+    return _without_later(waiting, unregistered)
+
+
+async def _with_listed_roles(reports: LateReports, waiting: Sequence[JournalEntry]) -> list[JournalEntry]:
+    """Leave out the accesses that were allowed by an entry in the staff list which the chain still lacks."""
+    readers = {one.transaction.body.sender: one.reader for one in waiting if one.reader and not one.is_sendable}
+    return _without_later(waiting, {key for key, reader in readers.items() if await reports.is_waiting(reader)})
+
+
+def _without_later(waiting: Sequence[JournalEntry], unregistered: set[AccountKey]) -> list[JournalEntry]:
+    """Leave out these readers' accesses, from the first one on that was journalled ahead of the chain."""
     held_from = dict[AccountKey, int]()
     for body in (one.transaction.body for one in waiting if not one.is_sendable):
         if body.sender in unregistered:
@@ -217,7 +229,8 @@ class _Settlement:
         now_ms = self.ledger.time.now_ms()
         has_failed = outcome.code is Code.E_NONCE if isinstance(outcome, Rejected) else _has_failed(outcome)
         retry_ms = _NONCE_RETRY_MS if isinstance(outcome, Rejected) else _RETRY_MS
-        return self._has_expired(transaction) or (has_failed and now_ms > signed_ms(transaction) + retry_ms)
+        is_due = transaction.body.nonce == NO_NONCE or now_ms > signed_ms(transaction) + retry_ms
+        return self._has_expired(transaction) or (has_failed and is_due)
 
     def _has_expired(self, transaction: Transaction) -> bool:
         return self.ledger.time.now_ms() > transaction.body.expires_ms

@@ -15,22 +15,25 @@ import structlog
 import trio
 
 from p2pledger import rules
+from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
 from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.chains import EndedLease
-from p2pledger.gateway.disclosure.leases.keeper import RETRY_S, LeaseKeeper
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.stores import Stores
 from p2pledger.health.access.leases import LeaseClose
+from p2pledger.health_wire.api import AccountReply, GetAccount
 from p2pledger.health_wire.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.store.errors import LockBusy
 from p2pledger.store.store import Store
 
-CLOSE_EVERY_S = 30.0
+CLOSE_EVERY_S, RETRY_S = 30.0, 5.0
+_FIRST_VERSION = 3
+"""Nodes whose software has this protocol version know leases. Older ones end the session when asked about them."""
 GRACE_MS = 20_000
 """How long a request that began under a lease may take after its end."""
 _START_S = 2.0
@@ -44,7 +47,6 @@ class LeaseCloser:
     """Closes the leases in a gateway's store and spool."""
 
     leases: Leases
-    keeper: LeaseKeeper
     journal: Journal
     stores: Stores
 
@@ -56,10 +58,11 @@ class LeaseCloser:
     async def close_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Close leases in batches, whenever no other process is doing so, until cancelled."""
         with trio.move_on_after(_START_S):  # Otherwise the first readers would get no leases.
-            await self.keeper.refresh()
+            await self.refresh()
         task_status.started()
         while True:
-            is_informed = await self.keeper.refresh()
+            self.leases.all()  # This frees those that have ended.
+            is_informed = await self.refresh()
             for store in self.stores.usable:
                 try:
                     with suppress(LockBusy):
@@ -70,6 +73,23 @@ class LeaseCloser:
                     waiting = await self.stores.total_if_known(chains.count_unclosed)
                     _log.warning("leases_not_closed", waiting=waiting, reason=str(error))
             await trio.sleep(CLOSE_EVERY_S if self.leases.is_ready else RETRY_S)
+
+    async def refresh(self) -> bool:
+        """Fetch the chain's version and lease limit. Enable leases, and return True, if our key is registered."""
+        ledger, own = self.leases.directory.ledger, self.leases.own
+        if own is None:
+            return False
+        try:
+            account = await ledger.ask_one(own, GetAccount(0), AccountReply)
+            await ledger.update_epochs()
+        except FAULTS:
+            return False
+        self.leases.is_ready = account.identity is not None
+        return self.leases.is_ready
+
+    async def _knows_leases(self, node: Node) -> bool:
+        condition = await self.leases.directory.ledger.condition(node)
+        return condition is not None and condition.machine is not None and condition.machine.rules >= _FIRST_VERSION
 
     async def close_all(self) -> None:
         """End this process's leases, as before it stops, and close all that have ended. Raise like `close_ended`."""
@@ -85,7 +105,7 @@ class LeaseCloser:
         for store in reversed(self.stores.usable):  # Other gateways can close the database's.
             await self._seal_ended(store, stopping)
             if await self.stores.run(store, chains.ended_leases):
-                await self._close_sealed(store, is_informed=await self.keeper.refresh())
+                await self._close_sealed(store, is_informed=await self.refresh())
 
     async def _seal_ended(self, store: Store, stopping: Collection[bytes] = ()) -> None:
         leases = await self.stores.run(store, chains.open_leases)
@@ -108,7 +128,7 @@ class LeaseCloser:
         assert own is not None
         ids = [one.close.access_id for one in ended]
         can_close = rules.have(ledger.epochs.charters.newest.rules, LeaseClose)
-        if not can_close and not await self.keeper.is_supported():
+        if not can_close and not await self._knows_leases(own):
             return ids
         statuses = (await ledger.ask_one(own, GetLeases(0, tuple(ids)), LeasesReply)).leases
         closes, done = list[LeaseClose](), list[bytes]()

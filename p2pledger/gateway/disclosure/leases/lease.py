@@ -11,15 +11,14 @@ from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.people.enrolment import Replies
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.policies.forecast import Case
+from p2pledger.judge.chain_judge import Case, CopiedChain
+from p2pledger.judge.readers import Applicant
+from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import IndexEntry
 
 RECHECK_EVERY_S = 60.0
-"""How often a lease is checked again even though the node has reported no change.
-
-The node reports only changes made by blocks. But a credential can also expire, and the patient index is off the chain.
-"""
+"""How long a lease's lookups are reused at most. No block reports a change in the patient index."""
 NO_VERDICT = (Code.E_STALE, Code.E_NOT_FOUND, Code.E_INTERNAL)
 """The codes with which a node says that it cannot evaluate an access."""
 
@@ -39,6 +38,7 @@ class Lookups:
     links_found: int = 0
     """What `MemberDirectory.links_found` was when `merged` was looked up."""
     enrolments: Replies = field(default_factory=dict)
+    began_s: float = field(default_factory=trio.current_time)
 
 
 @dataclass(slots=True, eq=False)
@@ -46,6 +46,7 @@ class Lease:
     """An access that the chain has allowed and logged, and that many answers use."""
 
     request: AccessRequest
+    applicant: Applicant
     ledger: LedgerClient
     """A ledger client that acts as the reader."""
     node: Node
@@ -59,12 +60,11 @@ class Lease:
     owner: bytes
     """This process's id in the store that has the lease's hash chain. The lease ends when that id changes."""
     lookups: Lookups = field(default_factory=Lookups)
-    version: int | None = 0
-    """The lease's version as the node last reported it (see `WatchLeases`)."""
     is_over: bool = False
     is_denied: bool = False
-    """Whether the lease has ended because the node no longer allows it."""
-    _checked_s: float = field(default_factory=trio.current_time)
+    """Whether the lease has ended because the judge no longer allows it."""
+    _judged: CopiedChain | None = None
+    """The view of the copy by which the lease was last confirmed."""
     _checking: trio.Lock = field(default_factory=trio.Lock)
 
     def covers(self, entry: IndexEntry) -> bool:
@@ -76,33 +76,41 @@ class Lease:
             and (not request.classes or {entry.class_handle, *entry.related_classes} <= set(request.classes))
         )
 
-    def on_changed(self, version: int | None) -> None:
-        """Note that the node has reported a change, so that the lease is checked again before its next use."""
-        if version != self.version:
-            self.version, self.confirmed_s, self.lookups = version, -inf, Lookups()
-            self.is_over |= version is None
-
-    def on_unchanged(self, version: int | None, until_s: float) -> None:
-        """Note that the lease still had this version at this time."""
-        if version == self.version and self.confirmed_s > -inf:
-            self.confirmed_s = max(self.confirmed_s, until_s)
-
     async def confirm(self) -> bool:
-        """Return whether the lease can be used, asking the node unless it has confirmed the lease recently."""
-        now_s = trio.current_time()
-        if self._needs_check(now_s):
-            async with self._checking:
-                if self._needs_check(now_s):
-                    await self._check()
+        """Return whether the lease can be used.
+
+        While our node feeds the copy, the judge runs on that. Under a policy the node is asked, because it alone knows
+        which policies have admitted the lease.
+        """
+        judge, now_s = self.last_chart.judge, trio.current_time()
+        if self.trust_s and isinstance(judge.chain, CopiedChain) and not judge.has_policies:
+            await judge.chain.copy.catch_up(self.trust_s)
+            if judge.chain.copy.is_live:
+                self._judge_on(judge.chain.copy)
+                return not self.is_over
+        async with self._checking:
+            if not self.is_over and now_s >= self.confirmed_s + self.trust_s:
+                await self._check()
         return not self.is_over
 
-    def _needs_check(self, now_s: float) -> bool:
-        # A policy can depend on the time and on its rows, neither of which the node reports.
-        every_s = RECHECK_EVERY_S if self.last_chart.policies is None else self.trust_s
-        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._checked_s + every_s)
+    def _judge_on(self, copy: StateCopy) -> None:
+        """Decide the lease's request again if the copy has changed, or a consent may have run out."""
+        now_s, has_changed = trio.current_time(), self._judged is not None and not self._judged.state.is_current
+        if has_changed or now_s >= self.lookups.began_s + RECHECK_EVERY_S:
+            self.lookups = Lookups()
+        if self._judged is None or has_changed:
+            state = copy.view()
+            assert state is not None, "a live copy can be used"
+            self._judged = CopiedChain(copy, state)
+        elif now_s < self.confirmed_s + self.trust_s:
+            return
+        decision = self._judged.by_consents(self.request, self.applicant, self.last_chart.at_present().setting)
+        self.confirmed_s = now_s
+        if decision.code or decision.conditions:  # A new restriction's condition has never admitted the lease.
+            self.is_over = self.is_denied = True
 
     async def _check(self) -> None:
-        version, asked_s, self.lookups = self.version, trio.current_time(), Lookups()
+        asked_s, self.lookups = trio.current_time(), Lookups()
         try:
             code = await self.ledger.recheck_access(self.request.access_id, self.node)
         except FAULTS:
@@ -110,5 +118,5 @@ class Lease:
         if code is not Code.OK:
             has_run_out = code is Code.E_EXPIRED and self.ledger.time.now_ms() >= self.request.not_after_ms
             self.is_over, self.is_denied = True, code not in NO_VERDICT and not has_run_out
-        elif version == self.version:
-            self.confirmed_s = self._checked_s = asked_s
+        else:
+            self.confirmed_s = asked_s

@@ -1,25 +1,22 @@
 """Cache a patient's consents and merges during a lease, to save requests to the node and the custodian service.
 
-The node reports changes on the chain. What it cannot know is looked up again after a time: `Patient.link` on the
+The copy shows changes on the chain. What it cannot know is looked up again after a time: `Patient.link` on the
 upstream server, and the consent cards and patient index of the custodian service.
 """
 
 from collections.abc import Hashable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 
 import trio
 from cachetools import TTLCache
-from msgspec import structs
 
 from p2pledger.gateway.disclosure.leases.lease import Lease, Lookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases, Visit
+from p2pledger.gateway.people.charts import lacks_cards
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.single_flight import SingleFlight
-from p2pledger.health.consent.blocks import is_block
-from p2pledger.health.consent.contracts import Consent, actor_commit
-from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 
 _OPENING_S, _OPENINGS_MAX = 5, 1_024
 
@@ -45,10 +42,10 @@ class LeaseLookups:
         if lease is None or lease.request.pid != pid:
             return await self._flights.run((visit.key, pid), partial(directory.chart, pid))
         kept, now_s = lease.lookups, trio.current_time()
-        if kept.chart is None or now_s >= kept.chart_until_s:
+        if kept.chart is None or now_s >= kept.chart_until_s or not await kept.chart.judge.chain.is_current():
             lease.last_chart = kept.chart = await self._flights.run((kept, pid), partial(directory.chart, pid))
             kept.chart_until_s = now_s + (lease.trust_s if _lacks_cards(kept.chart) else inf)
-        return replace(kept.chart, setting=structs.replace(kept.chart.setting, time_ms=directory.ledger.time.now_ms()))
+        return kept.chart.at_present()
 
     async def merged(self, visit: Visit) -> tuple[str, ...]:
         """Return the FHIR ids of the patient's other records."""
@@ -84,10 +81,10 @@ class LeaseLookups:
     def _take_over(self, visit: Visit, lease: Lease) -> None:
         """Copy into a new lease the first request's finding that the patient has no merges.
 
-        The consents are fetched again all the same, because the node reports only changes since the lease's own block.
+        The chart is loaded again all the same, because it may be older than that finding.
         """
         found, kept = self._before_lease.pop(visit.key, None), lease.lookups
-        if found is not None and not found.merged and lease.version == 0 and not kept.enrolments and kept.chart is None:
+        if found is not None and not found.merged and not kept.enrolments and kept.chart is None:
             kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
             kept.links_found = found.links_found
 
@@ -114,12 +111,4 @@ class LeaseLookups:
 
 def _lacks_cards(chart: Chart) -> bool:
     """Return whether a consent names a reader whose card has not arrived. It may at any moment, without a block."""
-    known, time_ms = set(map(actor_commit, chart.forecast.rule.openings)), chart.setting.time_ms
-    every = (one for identity in chart.held.identities for one in identity.consents)
-    in_force = [one.terms for one in every if one.is_in_force(time_ms) and not _is_public(one)]
-    excepted = (part.actor_commits for terms in in_force for part in terms.exceptions)
-    return not all(map(known.issuperset, (*(terms.actor_commits for terms in in_force), *excepted)))
-
-
-def _is_public(consent: Consent) -> bool:
-    return is_block(consent) or consent.terms.actor_commits == (RESTRICTION_MARK,)
+    return lacks_cards(chart.judge, (one for identity in chart.held.identities for one in identity.consents))

@@ -1,12 +1,11 @@
 """Answer many requests under one decision of the chain for each reader, patient and purpose (docs/leases.md).
 
 Every record is still checked against the patient's consents. A lease only replaces the transaction that would follow.
-If no lease is available, the caller asks the chain about the single answer instead. `keeper.py` watches the open
-leases at the node, and `closer.py` closes them.
+If no lease is available, the caller asks the chain about the single answer instead. `closer.py` closes the leases.
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 import trio
@@ -25,12 +24,13 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.health_wire.lease_api import WATCHED_MAX
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.chart_index import ChartIndex
 
+OPEN_MAX = 8_192
+"""The most visits whose leases are in use: 27 chart openings a second for five minutes."""
 _Key = tuple[bytes, str, str]
 
 
@@ -68,7 +68,6 @@ class Leases:
     timing: DecisionTiming = field(default_factory=DecisionTiming)
     is_ready: bool = False
     """Whether the gateway knows the consortium's limit, and has the registered key that it needs to close leases."""
-    on_opened: Callable[[Lease], None] = lambda _: None
     _open: OrderedDict[_Key, list[Lease]] = field(default_factory=OrderedDict)
     _opening: dict[_Key, _Opening] = field(default_factory=dict)
 
@@ -94,7 +93,8 @@ class Leases:
     @property
     def _is_connected(self) -> bool:
         """Whether the chain is deciding, and our node is healthy enough to hear of revocations."""
-        return not self.decisions.is_degraded and self.directory.ledger.nodes[0] == self.own
+        is_stalled = self.directory.copy is not None and self.directory.copy.is_node_stalled
+        return not (is_stalled or self.decisions.is_degraded) and self.directory.ledger.nodes[0] == self.own
 
     async def confirm(self, visit: Visit, lease: Lease) -> bool:
         """Confirm a lease. If the node gives no verdict, end the visit's other leases instead of waiting for each."""
@@ -105,13 +105,13 @@ class Leases:
 
     async def admitted(self, visit: Visit, pid: bytes, chart: Chart) -> Chart:
         """Return the chart with the cases that policies allowed for the visit's leases, so that none counts twice."""
-        if chart.policies is None:
+        if not chart.judge.has_policies:
             return chart
         leases = [one for one in self.of(visit) if one.request.pid == pid]
         for lease in leases:
             lease.last_chart = chart
         leased = frozenset([one.case for one in leases if await self.confirm(visit, one)])
-        return replace(chart, policies=replace(chart.policies, leased=leased))
+        return chart.with_leased(leased)
 
     async def cover(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
         """Cover records that the consents allow with leases, opening some if necessary. Return None if that fails.
@@ -197,10 +197,10 @@ class Leases:
                 return None
             raise
         self.timing.record(trio.current_time() - asked_s)
-        ledger = self.ledgers.of(requester.keys.signing)
+        ledger, who, trust_s = self.ledgers.of(requester.keys.signing), requester.applicant, self.settings.trust_s
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
         leases = tuple(
-            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(requester, one), owner)
+            Lease(one, who, ledger, self.own, trust_s, asked_s, chart, chart.case_of(requester, one), owner)
             for one in allowed
         )
         return replace(outcome, leases=leases)
@@ -208,7 +208,5 @@ class Leases:
     def _add(self, visit: Visit, opened: Sequence[Lease]) -> None:
         self._open[visit.key] = [*self.of(visit), *opened]
         self._open.move_to_end(visit.key)
-        if len(self._open) > WATCHED_MAX:
+        if len(self._open) > OPEN_MAX:
             self._open.popitem(last=False)
-        for lease in opened:
-            self.on_opened(lease)

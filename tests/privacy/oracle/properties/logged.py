@@ -4,17 +4,18 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from tests.privacy.oracle import queries
+from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
+from tests.privacy.oracle.readers import CARER
 from tests.privacy.oracle.records import OURS, THEIRS, Record
 from tests.privacy.oracle.transcript import Detail, Exchange, Line
 
 _finding = partial(Finding, "logged")
 _LEASE_S, _VAULT_ACCESS_S = 300.0, 900.0
-_SAME_DENIAL_S, _OTHER_SOURCE_DENIAL_S = 60.0, 600.0
-"""For how long one entry may stand for repeated denials of a read by id, and at another source of a merged chart."""
+_SAME_DENIAL_S = 600.0
+"""For how long one entry may stand for equal refusals."""
 _ROUNDING_S = 0.002
 
 
@@ -26,10 +27,12 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             for share in [replace(record, chart=one) for one in record.members] or [record]:
                 yield from _shown(judge, exchange, share)
     for chart in exchange.emergency_summaries:
-        is_anchored_later = exchange.state.outage in ("quorum", "node")
-        if not _details(judge, exchange, chart.id) or not (is_anchored_later or _allowed(judge, exchange, chart.id)):
+        if not _details(judge, exchange, chart.id) or not _allowed(judge, exchange, chart.id):
             yield _finding("emergency summary not logged", exchange)
     written, query = exchange.written, exchange.query
+    is_audit = isinstance(query, queries.Ledger) and exchange.status == 200 and not exchange.ask.caller.is_patient
+    if is_audit and not _details(judge, exchange, query.patient):
+        yield _finding("reading her log or consents leaves no trace", exchange)
     if isinstance(query, queries.Update) and query.how == "delete" and exchange.status < 400:
         logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "delete")
         if not any(name.startswith(query.record.name) for one in logged for name in one.records):
@@ -58,6 +61,7 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
     details = [one for chart in charts for one in _details(judge, exchange, chart) if _names(one, record, exchange)]
     details = [one for one in details if one.action not in ("create", "update", "delete")]
     has_details = record.site == OURS or not settings.in_vault(THEIRS)  # Another vault sees only the key releases.
+    has_details &= not isinstance(exchange.query, queries.Open)
     if has_details and not details:
         yield _finding("record not logged", exchange, record)
     elif not exchange.ask.caller.is_patient:
@@ -87,7 +91,10 @@ def _has_label(oracle: Oracle, record: Record, exchange: Exchange) -> bool:
     if record.chart is None:
         return False  # The decision is about the record that refers to it.
     is_own = (
-        record.type == "Binary" or record.name not in oracle.state.current or exchange.state.outage or exchange.origin
+        record.type == "Binary"
+        or record.name not in oracle.state.current
+        or exchange.state.outages & {"lookups", "incomplete"}
+        or exchange.origin
     )
     return bool((oracle.own_labels(record) if is_own else oracle.labels(record)).sure)
 
@@ -107,7 +114,14 @@ def _details(judge: Judge, exchange: Exchange, chart: str) -> list[Detail]:
 
 
 def _allowed(judge: Judge, exchange: Exchange, chart: str) -> list[Line]:
-    return [one for one in _lines(judge, exchange, chart, 0) if one.is_allowed or exchange.state.outage == "quorum"]
+    """The chain must agree with an answer from an outage, unless somebody's rights changed before it could decide."""
+    lines = _lines(judge, exchange, chart, 0)
+    return lines if _is_overtaken(judge, exchange) else [one for one in lines if one.is_allowed]
+
+
+def _is_overtaken(judge: Judge, exchange: Exchange) -> bool:
+    later = judge.transcript.until_recovery(exchange)
+    return any(one.rights != view.state.rights for one in later for view in judge.views(exchange))
 
 
 def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, may_follow: bool = False) -> list[Line]:
@@ -124,16 +138,24 @@ def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, ma
         and not isinstance(first.query, queries.Export)
     ):
         earlier_s = max(earlier_s, _LEASE_S)
-    may_follow |= state.outage in ("quorum", "node", "custodian") and site == OURS
+    may_follow |= bool(state.outages) and site == OURS
     first_s, last_s = first.start_s - earlier_s - _ROUNDING_S, float("inf") if may_follow else exchange.end_s
     found = (one for one in judge.transcript.lines[chart] if first_s <= one.time_s <= last_s)
-    return [one for one in found if one.reader == caller.subject and one.purpose == purpose]
+    # The gateway reports in its own name what it has shown to somebody whose key no node accepts any more.
+    is_gone = any(caller.subject in one.departed | one.suspended for one in judge.transcript.until_recovery(exchange))
+    purposes = {one.purpose(first.ask.caller) for one in judge.views(first)} if caller.subject != CARER else {"PWATRNY"}
+    return [one for one in found if one.reader in (caller.subject, *["gateway"] * is_gone) and one.purpose in purposes]
 
 
 def _counted(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """A total tells something about each patient whom it counts, even if none of her records is shown."""
     query, caller = exchange.ask.query, exchange.ask.caller
-    if not isinstance(query, queries.Search) or exchange.status != 200 or caller.is_patient or exchange.state.outage:
+    if (
+        not isinstance(query, queries.Search)
+        or exchange.status != 200
+        or caller.is_patient
+        or outages.may_fail(judge, exchange)
+    ):
         return
     visible = [one for one in judge.matches(exchange) if judge.verdict(exchange, one) is not NO]
     if visible and exchange.replies[0].documents[0].get("total") == len(visible):
@@ -158,15 +180,15 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if (
         caller.is_patient
         or caller.patient
-        or state.outage
+        or outages.may_fail(judge, exchange)
+        or _is_overtaken(judge, exchange)
         or not all(x.is_let_in(caller) and x.purpose(caller) for x in views)
     ):
         return
     if isinstance(query, queries.Search) and exchange.status == 403 and query.names_patient_by == "id":
-        earlier_s = _OTHER_SOURCE_DENIAL_S if state.settings.mode in ("merged", "mixed", "vaults") else 0
         is_asked = state.chart(query.patient) and views[-1].scopes(caller, query.type, "s")
         is_asked = is_asked and (query.join is None or views[-1].scopes(caller, query.join.other, "s"))
-        if is_asked and not _lines(judge, exchange, query.patient, earlier_s):
+        if is_asked and not _lines(judge, exchange, query.patient, _SAME_DENIAL_S):
             yield _finding("refusal not logged", exchange)
     record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None
     if record and record.chart and record.site == OURS and not state.settings.in_vault(OURS) and exchange.status == 404:

@@ -31,7 +31,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 
 def _is_comparable(judge: Judge, exchange: Exchange) -> bool:
     query, state = exchange.ask.query, exchange.state
-    if not isinstance(query, _READS) or state.outage or len(judge.views(exchange)) > 1:
+    if not isinstance(query, _READS) or state.outages or state.over_quota or len(judge.views(exchange)) > 1:
         return False
     is_by_id = isinstance(query, queries.Read) or "_id" in dict(getattr(query, "filters", ()))
     versions = (each for one in judge.matches(exchange) for each in (one, state.current.get(one.name, one)))

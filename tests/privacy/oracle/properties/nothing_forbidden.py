@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from functools import partial
 
-from tests.privacy.oracle import queries
+from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO, Verdict
 from tests.privacy.oracle.judge import STAFF_S, Finding, Judge
 from tests.privacy.oracle.readers import STAFF
@@ -20,11 +20,12 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     for record in exchange.shown:
         if record != exchange.written and judge.verdict(exchange, record, since_change=True) is NO:
             yield _finding("record shown", exchange, record)
-    has_chain = exchange.state.outage not in ("quorum", "node")
+    if (reason := outages.why_closed(judge, exchange)) and (
+        outages.disclosed(exchange) or exchange.emergency_summaries
+    ):
+        yield _finding(reason, exchange)
     for chart in exchange.emergency_summaries:
-        if not any(
-            x.may_open_summary(exchange.ask.caller, chart.id, has_chain=has_chain) for x in judge.views(exchange)
-        ):
+        if not any(x.may_open_summary(exchange.ask.caller, chart.id) for x in judge.views(exchange)):
             yield _finding("emergency summary shown", exchange)
     if isinstance(exchange.query, _ABOUT_THE_LEDGER):
         yield from _ledger(judge, exchange)
@@ -186,6 +187,6 @@ def check_notifications(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """Notifications are empty, and stop when the subscriber has left the staff."""
     subject, transcript = exchange.ask.caller.subject, judge.transcript
     for one in transcript.notifications if isinstance(exchange.query, queries.Subscribe) else ():
-        has_left = subject in transcript.states_between(one.time_s - STAFF_S, one.time_s)[0].departed
+        has_left = all(subject in x.departed for x in transcript.states_between(one.time_s - STAFF_S, one.time_s))
         if one.subscriber == subject and (one.body or has_left):
             yield _finding("subscriber notified", exchange, detail=f"at {one.time_s:.2f} s, with {one.body!r}")

@@ -1,15 +1,14 @@
 """Nothing missing: every permitted record is shown, or the answer says that it is incomplete.
 
-A warning excuses a missing record only during an outage, or where the manual announces that warning. Otherwise one
-standing warning would excuse everything.
+A warning excuses a missing record only in the outages that `outages.py` names, or where the manual announces that
+warning. Otherwise one standing warning would excuse everything.
 """
 
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
-from itertools import takewhile
 
-from tests.privacy.oracle import queries
+from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO, YES
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
@@ -21,15 +20,45 @@ _BY_PATIENT = queries.Search | queries.Everything | queries.Docref | queries.Sum
 
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
-    has_outage = any(one.state.outage for one in (exchange, exchange.origin) if one)
+    has_outage = any(one.state.outages for one in (exchange, exchange.origin) if one)
     if exchange.status == 500 or (exchange.status > 500 and not has_outage):
         yield _finding("server error", exchange)
+    elif exchange.status == 429 and exchange.ask.caller.subject in exchange.state.over_quota:
+        yield from [_finding("the quota stops an emergency", exchange)] * _is_emergency(judge, exchange)
     elif isinstance(exchange.query, queries.Ledger):
         yield from _ledger(judge, exchange)
     elif exchange.changed_s is None and not exchange.emergency_summaries:
         yield from _records(judge, exchange)
         yield from _refusals(judge, exchange)
         yield from _withheld(judge, exchange)
+        yield from _lists(judge, exchange)
+        yield from _summary(judge, exchange)
+
+
+def _is_emergency(judge: Judge, exchange: Exchange) -> bool:
+    return all(one.purpose(exchange.ask.caller) == "BTG" for one in judge.views(exchange))
+
+
+def _summary(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """Breaking the glass opens the emergency summary that she has left, which this answer does not have."""
+    chart = exchange.state.chart(exchange.query.patient) if isinstance(exchange.query, queries.Summary) else None
+    is_due = chart and chart.has_emergency_summary and not _is_excused(judge, exchange, DUE)
+    if is_due and all(one.may_open_summary(exchange.ask.caller, chart.id) for one in judge.views(exchange)):
+        yield _finding("emergency summary missing", exchange)
+
+
+def _lists(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A list is refused to whoever may not work, and never fails because of only some of its patients."""
+    query, caller = exchange.ask.query, exchange.ask.caller
+    if not isinstance(query, queries.Search) or query.patient or caller.patient:
+        return
+    if exchange.status == 200 and not any(one.is_let_in(caller) for one in judge.views(exchange)):
+        yield _finding("refusal looks like a list", exchange)
+    last = judge.transcript.before(exchange)[-1:] if exchange.status == 503 and caller.purpose != "BTG" else ()
+    for one in (x for x in last if isinstance(x.query, queries.Search) and x.state == exchange.state and x.shown):
+        is_same = replace(one.ask, query=replace(one.query, patient=None)) == exchange.ask and one.query.patient
+        if is_same and one.step + 1 == exchange.step:
+            yield _finding("one patient fails a list", exchange)
 
 
 def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -38,9 +67,9 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         if isinstance(exchange.ask.query, queries.NextPage) or exchange.ask.caller != exchange.origin.ask.caller:
             return
         exported = _visible(judge, exchange.origin, judge.matches(exchange.origin))
-        is_sound = exchange.origin.state.outage is None
+        is_sound = not exchange.origin.state.outages
         matches = {one: min(need, exported.get(one, OPTIONAL)) for one, need in matches.items() if is_sound}
-    required = [one for one, need in matches.items() if not _is_excused(exchange, need)]
+    required = [one for one, need in matches.items() if not _is_excused(judge, exchange, need)]
     if _lists_all(exchange):
         yield from (_finding("record missing", exchange, one) for one in required if one not in exchange.shown)
     elif exchange.status != 304 and exchange.replies[0].status != 202:
@@ -50,22 +79,12 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     on_pages = [one for one in matches if one in exchange.shown and _is_match(exchange, one.id)]
     if not any(name in ("_elements", "_summary") for name, _ in getattr(exchange.query, "shape", ())):
         for record, need in _visible(judge, exchange, judge.included(exchange, on_pages)).items():
-            if record not in exchange.shown and not _is_excused(exchange, need):
+            if record not in exchange.shown and not _is_excused(judge, exchange, need):
                 yield _finding("record missing", exchange, record)
 
 
 def _visible(judge: Judge, exchange: Exchange, needs: Needs) -> Needs:
-    visible = {one: need for one, need in needs.items() if judge.verdict(exchange, one) is YES}
-    if exchange.state.outage not in ("custodian", "node"):
-        return visible
-    # The custodian service's last answers count, so a restriction that was lifted during the outage still holds.
-    before = [
-        one for _, one in takewhile(lambda x: x[0] <= exchange.start_s, judge.transcript.states) if not one.outage
-    ]
-    last = judge.oracle(replace(judge.views(exchange)[-1].state, revoked=before[-1].revoked))
-    return {
-        one: need for one, need in visible.items() if last.may_show(exchange.ask.caller, exchange.query, one) is YES
-    }
+    return {one: need for one, need in needs.items() if judge.verdict(exchange, one) is YES}
 
 
 def _is_match(exchange: Exchange, identifier: str) -> bool:
@@ -88,12 +107,14 @@ def _lists_all(exchange: Exchange) -> bool:
     )
 
 
-def _is_excused(exchange: Exchange, need: Need) -> bool:
-    outage = exchange.state.outage
-    if need is OPTIONAL or (need is DUE and outage is None):
+def _is_excused(judge: Judge, exchange: Exchange, need: Need) -> bool:
+    if need is OPTIONAL or (need is DUE and not outages.may_fail(judge, exchange)):
         return need is OPTIONAL
-    if outage in ("lookups", "incomplete") and isinstance(exchange.query, queries.Read | queries.History | queries.Pix):
+    is_by_id = isinstance(exchange.query, queries.Read | queries.History | queries.Pix)
+    if is_by_id and exchange.state.outages & {"lookups", "incomplete"}:
         return True  # A record whose labels are unknown must look like one that does not exist.
+    if isinstance(exchange.query, queries.Open) and exchange.status == 403 and outages.awaits_listing(exchange):
+        return True
     is_unfinished = exchange.replies[-1].status == 202 and isinstance(exchange.query, queries.Export)
     has_failed = exchange.status >= (429 if need is DUE else 400) or is_unfinished
     return has_failed or _has_warning(exchange)
@@ -116,7 +137,12 @@ def _has_warning(exchange: Exchange) -> bool:
 def _refusals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """A closed chart must not look empty, and one whose sensitive records are closed must not look complete."""
     query, caller, views = exchange.ask.query, exchange.ask.caller, judge.views(exchange)
-    if not isinstance(query, _BY_PATIENT) or query.patient is None or exchange.status != 200 or exchange.state.outage:
+    if (
+        not isinstance(query, _BY_PATIENT)
+        or query.patient is None
+        or exchange.status != 200
+        or _may_lack_a_source(exchange)
+    ):
         return
     if all(one.is_closed(caller, chart) for one in views for chart in one.charts_searched(caller, query.patient)):
         yield _finding("closed chart looks empty", exchange)
@@ -134,7 +160,7 @@ def _refusals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 def _withheld(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """A record that one of its patients allows and another does not is withheld with a warning."""
     query, caller = exchange.ask.query, exchange.ask.caller
-    if not isinstance(query, queries.Search) or query.filters or query.join or exchange.state.outage:
+    if not isinstance(query, queries.Search) or query.filters or query.join or outages.may_fail(judge, exchange):
         return
     for record in (one for one, need in judge.matches(exchange).items() if one.members and need is DUE):
         is_known = all(
@@ -144,6 +170,10 @@ def _withheld(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         is_withheld = exchange.status == 200 and judge.verdict(exchange, record) is NO
         if is_known and is_withheld and not _has_warning(exchange):
             yield _finding("withheld in silence", exchange, record)
+
+
+def _may_lack_a_source(exchange: Exchange) -> bool:
+    return bool(exchange.state.outages) and exchange.state.settings.mode not in ("overlay", "vault")
 
 
 def _has_notice(exchange: Exchange) -> bool:
@@ -156,7 +186,7 @@ def _ledger(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """The patient and auditors get every consent, and an AuditEvent for every record that was shown."""
     query, caller, state = exchange.query, exchange.ask.caller, exchange.state
     kind = query.what.replace("$accounting", "AuditEvent")
-    if state.outage or not all(
+    if state.outages or not all(
         x.may_read_ledger(caller, kind, query.patient, ["auditor"], "s") for x in judge.views(exchange)
     ):
         return
@@ -169,10 +199,11 @@ def _ledger(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         signed = (
             one for one in state.consents if one.chart == query.patient and one.kind != "block" and not one.on_paper
         )
-        if any(one.marker not in exchange.text for one in signed if state.is_in_force(one)):
+        if any(one.marker not in exchange.text for one in signed if state.is_in_force(one) and not one.by_carer):
             yield _finding("consent missing", exchange)
     elif query.what == "AuditEvent" and state.settings.mode != "wallet":
-        shown = {record for one in judge.transcript.before(exchange) for record in one.shown}
+        earlier = (one for one in judge.transcript.before(exchange) if not isinstance(one.query, queries.Open))
+        shown = {record for one in earlier for record in one.shown}
         for record in (one for one in shown if one.chart == query.patient and one.site == OURS):
             if f"{record.name}" not in exchange.text:
                 yield _finding("AuditEvent missing", exchange, record)

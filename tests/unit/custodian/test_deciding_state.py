@@ -1,12 +1,13 @@
-"""A patient's consents cost one request to the node, whoever the patient is, so timing reveals no hidden record."""
+"""A service without a copy asks its node for a patient's consents. Older services ask for all in one request."""
+
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
-from trio.testing import MockClock
 
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.custodian.service.consent_lookup import RETRY_S, ConsentLookup
+from p2pledger.custodian.deciding_state import own_consents
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import queries
 from p2pledger.health.enrolment.decisions import consents_of
@@ -18,8 +19,9 @@ from p2pledger.primitives.ids import AccountKey
 from tests.unit.client.chain import Chain
 from tests.unit.client.scripted_nodes import ACCOUNT, NODES, ScriptedLinks
 from tests.unit.execution.ledger import id16
+from tests.unit.health.consent_examples import held, restriction
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN, Enrolled
-from tests.unit.health.world import BERG, NURSE
+from tests.unit.health.world import NURSE
 
 
 class WorldLinks(ScriptedLinks):
@@ -29,53 +31,27 @@ class WorldLinks(ScriptedLinks):
         chain = Chain()
         super().__init__(nursery, chain, NODES)
         self.ledger = TrustedLedger(chain.founding, self, ACCOUNT, ClientTimeouts(), lambda: 0.0)
-        self.world, self.is_outdated, self.asked = Enrolled(), False, list[type]()
+        self.world = Enrolled()
         assert (self.world.paper(), self.world.objects(pid=TWIN)) == (Code.OK, Code.OK)
 
     async def call(self, node: Node, request: Question) -> Reply:
-        self.asked.append(type(request))
         match request:
             case GetCurrent():
                 return CurrentReply(1, self.world.state.get(request.key))
             case GetConsents():
                 return ConsentsReply(1, queries.consents_of(request.pid, self.world.state))
-            case GetMergedConsents() if not self.is_outdated:
-                return merged_consents(AccountKey(BERG.public), request, self.world.now_ms, self.world.state)
         raise Unavailable("the node ended the session")
 
 
-async def test_any_patient_costs_one_request(nursery: trio.Nursery) -> None:
-    links, lookup = WorldLinks(nursery), ConsentLookup()
-    assert not (await lookup.of(links.ledger, id16("nobody"), ())).consents
-    ((height, twin),) = (await lookup.of(links.ledger, ANN, [TWIN])).merged
+async def test_the_consents_include_those_of_merged_and_unconfirmed_identities(nursery: trio.Nursery) -> None:
+    links = WorldLinks(nursery)
+    assert not (await own_consents(links.ledger, id16("nobody"))).consents
+    ((height, twin),) = (await own_consents(links.ledger, ANN, [TWIN])).merged
     assert height > links.world.height, "no consent is newer than an unconfirmed merge"
     assert twin.consents == consents_of(TWIN, links.world.state).consents
     state = links.world.merged().state
     for unconfirmed in ((), [TWIN]):
-        assert await lookup.of(links.ledger, ANN, unconfirmed) == consents_of(ANN, state)
-    assert links.asked == [GetMergedConsents] * 4
-
-
-async def test_an_outdated_node_gets_separate_requests(nursery: trio.Nursery, autojump_clock: MockClock) -> None:
-    links, lookup = WorldLinks(nursery), ConsentLookup()
-    expected = await lookup.of(links.ledger, ANN, [TWIN])
-    links.is_outdated, links.asked = True, []
-    assert await lookup.of(links.ledger, ANN, [TWIN]) == expected
-    state = links.world.merged().state
-    assert await lookup.of(links.ledger, ANN, ()) == consents_of(ANN, state)
-    assert links.asked.count(GetMergedConsents) == 1
-
-    links.is_outdated, links.asked = False, []
-    await trio.sleep(RETRY_S)
-    await lookup.of(links.ledger, ANN, ())
-    assert links.asked == [GetMergedConsents]
-
-
-async def test_one_other_members_node_is_not_believed(nursery: trio.Nursery, autojump_clock: MockClock) -> None:
-    links = WorldLinks(nursery)
-    links.pass_over(NODES[0])
-    assert await ConsentLookup().of(links.ledger, ANN, ()) == consents_of(ANN, links.world.state)
-    assert GetMergedConsents not in links.asked
+        assert await own_consents(links.ledger, ANN, unconfirmed) == consents_of(ANN, state)
 
 
 def test_only_members_get_merged_consents() -> None:
@@ -85,3 +61,11 @@ def test_only_members_get_merged_consents() -> None:
         with pytest.raises(Rejected) as refused:
             merged_consents(AccountKey(asker.public), GetMergedConsents(1, ANN, (TWIN,)), 0, state)
         assert refused.value.code is Code.E_ROLE
+
+
+async def test_a_restriction_makes_a_service_notice_the_new_protocol_version(monkeypatch) -> None:
+    """Read in the form of version 3, one hidden visit would close the whole chart."""
+    ledger, forms = AsyncMock(), [held(restriction(), version=version) for version in (3, 4)]
+    asking = AsyncMock(side_effect=lambda *_: forms[ledger.update_epochs.await_count])
+    monkeypatch.setattr("p2pledger.custodian.deciding_state.patient_consents", asking)
+    assert await own_consents(ledger, ANN) == forms[1]

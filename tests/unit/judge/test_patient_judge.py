@@ -1,11 +1,15 @@
 """What a gateway expects of a request, from a patient's consents and the cases that policies have refused."""
 
 import pytest
+from msgspec.structs import replace
 
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.record_versions import explained
-from p2pledger.health.policies.forecast import Forecast
+from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.judge.chain_judge import AskedChain
+from p2pledger.judge.patient_judge import PatientJudge, hospital_rule
+from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import hash32
 from tests.unit.health.consent_examples import (
@@ -29,12 +33,20 @@ NO_ALLERGIES = old_grant("no allergies", exceptions=(PolicyException(compartment
 EMERGENCY = request(purpose="BTG", reason_commit=hash32("reason"))
 
 
+WHO = Applicant(bytes(32), READER)
+
+
+def judge(consents, refused=(), setting=WITHOUT_DEFAULT):
+    chain = AskedChain(ConsentRule.of(consents), None, 0, frozenset(refused))
+    return PatientJudge(chain, hospital_rule(consents, [HIS_CARD]), setting, bool(refused))
+
+
 def decided(consents, asked=None, refused=(), setting=WITHOUT_DEFAULT):
-    return Forecast.of(consents, [HIS_CARD]).decide(asked or request(), READER, setting, refused)
+    return judge(consents, refused, setting).decide(asked or request(), WHO)
 
 
 def on_chain(consents, asked):
-    return Forecast.of(consents, [HIS_CARD]).on_chain(asked, READER, WITHOUT_DEFAULT)
+    return judge(consents).on_chain(asked, WHO)
 
 
 def by(entry, code=Code.OK):
@@ -96,3 +108,12 @@ def test_the_chain_of_version_3_knows_blocks_and_explained_labels():
     assert on_chain(held(everything, block(), version=3), request()) == by(block(), Code.E_OBJECTION)
     sensitive = request(labels=(explained(PSY),))
     assert on_chain(held(no_psychiatry, version=3), sensitive) == by(no_psychiatry, Code.E_LABEL)
+
+
+def test_claiming_emergency_treatment_passes_an_objection_only_with_her_permission():
+    everybody, claimed = replace(WITH_DEFAULT, default_policy="all-normal"), request(purpose="ETREAT")
+    objection, permitted = restriction(purposes=("TREAT",)), permission(purposes=("ETREAT",))
+    assert judge(held(objection), setting=everybody).on_chain(claimed, WHO).code is Code.OK
+    assert decided(held(objection), claimed, setting=everybody) == by(objection, Code.E_OBJECTION)
+    assert decided(held(objection, permitted), claimed, setting=everybody) == by(permitted)
+    assert decided(held(restriction(purposes=("HRESCH",))), claimed, setting=everybody).code is Code.OK

@@ -1,0 +1,75 @@
+"""Judge the opening of an emergency summary without any service or node, by the copies that the services have left.
+
+This is the last resort in an emergency, so only a known refusal stops it: the patient's own choice, or the reader's
+suspension. Neither lapses because a copy is old.
+"""
+
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_reviews import ReviewRows
+from p2pledger.health import parameters
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.queries import custodian_of
+from p2pledger.judge.chain_judge import consents_in, decide_by_rule
+from p2pledger.judge.copy_file import CopiedState, CopyFile
+from p2pledger.judge.patient_judge import hospital_rule
+from p2pledger.judge.readers import reader_with_key
+from p2pledger.primitives.errors import Code, Rejected, StoreError
+from p2pledger.records.request_search import RequestTerms, RequestVariant, unsigned_request
+from p2pledger.records.staff_access import unknown_record
+from p2pledger.state.view import StateView
+from p2pledger.store.keys import StoreKeys
+from p2pledger.wallet.consents import ConsentCard
+from p2pledger.wallet.keyring import PersonKeys
+
+
+@dataclass(frozen=True, slots=True)
+class LastKnownState:
+    """The copies of the state in one folder, and the custodian's store."""
+
+    folder: Path
+    keys: StoreKeys
+    tables: Tables
+
+    def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int) -> bool:
+        """Raise Rejected if the newest copy forbids an opening. Return False if the patient's choice is unknown."""
+        for path in self._newest_first():
+            with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
+                return self._check(CopiedState(file), pid, person, now_ms)
+        return False
+
+    def _newest_first(self) -> list[Path]:
+        heights = dict[Path, int]()
+        for path in self.folder.glob("*.db"):
+            with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
+                if file.progress.fill_from is None:
+                    heights[path] = file.progress.height
+        return sorted(heights, key=heights.__getitem__, reverse=True)
+
+    def _check(self, state: StateView, pid: bytes, person: PersonKeys, now_ms: int) -> bool:
+        found = reader_with_key(person.account, now_ms, state)
+        if found is Code.E_SUSPENDED:
+            raise Rejected(Code.E_SUSPENDED, "you or your organisation are suspended, so you cannot open a summary")
+        if (custodian := custodian_of(pid, state)) is None:
+            return False
+        roles, groups = ((), ()) if isinstance(found, Code) else (found.roles, found.groups)
+        reader = Reader(person.did, person.organisation, roles, groups, may_break_glass=True)
+        unconfirmed, cards = self.tables.read_despite_outage(partial(self._names, pid))
+        rule = hospital_rule(consents_in(state, pid, unconfirmed, now_ms), ())
+        setting = EvaluationContext(parameters.of(state).default_policy, now_ms, is_deceased=False)
+        terms, index = RequestTerms(person.organisation, "BTG", now_ms), unknown_record(pid, custodian)
+        requests = (unsigned_request(terms, index, RequestVariant(card)) for card in (None, *cards))
+        if all(decide_by_rule(one, reader, rule, setting).code for one in requests):
+            raise Rejected(Code.E_BTG_FORBIDDEN, "the patient has not allowed you emergency access")
+        return True
+
+    def _names(self, pid: bytes) -> tuple[list[bytes], tuple[ConsentCard, ...]]:
+        """Return the other identities whose restrictions hold for a patient, and her consent cards."""
+        with self.tables.reading() as rows:
+            unconfirmed = ReviewRows(rows).binding(pid)
+        return unconfirmed, Cards.stored(self.tables, pid)

@@ -1,0 +1,70 @@
+"""Apply the rules that depend on a record's type, which its leaf does not state, and which the chain cannot enforce.
+
+Both a vault's listings and the records that it hands out pass through here, so the rules hold at every way in.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+from msgspec import structs
+
+from p2pledger.custodian.ingest.seal import compartment_name
+from p2pledger.custodian.service.reader_judge import ReaderJudge
+from p2pledger.fhir.compartments import RELATED_CLASSES
+from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
+from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.records.manifest import ManifestEntry
+from p2pledger.wallet.keyring import Custodian
+
+
+class Related(NamedTuple):
+    """The handles of the classes whose information a record of the class `other` can contain."""
+
+    classes: tuple[bytes, ...] = ()
+    compartments: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RecordSafeguards:
+    """The safeguards for one reader, patient and purpose. None applies to the patient, a proxy or an emergency."""
+
+    pid: bytes
+    custodian: Custodian | None = None
+    """Computes the handles of related classes. None if no consent is limited by class or compartment."""
+
+    @staticmethod
+    async def of(judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None) -> "RecordSafeguards":
+        """Return the safeguards. A failover replica has no `custodian`, and leaves them to the reader's gateway."""
+        pid = judge.held.pid
+        if custodian is None or judge.who.reader is None or purpose == "BTG":
+            return RecordSafeguards(pid)
+        terms = [one.terms for one in with_exclusions(judge.held) if one.revoked is None]
+        scopes: list[ConsentGrant | PolicyException] = [*terms, *(part for one in terms for part in one.exceptions)]
+        is_limited = any(one.classes is not None or one.compartments is not None for one in scopes)
+        return RecordSafeguards(pid, custodian if is_limited else None)
+
+    @property
+    def apply(self) -> bool:
+        """Whether any safeguard applies."""
+        return self.custodian is not None
+
+    def related(self, entry: ManifestEntry) -> Related:
+        """Return the handles that the consents must allow beside a record's own."""
+        if self.custodian is None or entry.resource_type not in RELATED_CLASSES:
+            return Related()
+        names, handle = RELATED_CLASSES[entry.resource_type], partial(self.custodian.handle, self.pid)
+        spellings = {entry.labels, tuple(sorted(label.upper() for label in entry.labels))}
+        compartments = (handle("compartment", compartment_name(one, labels)) for one in names for labels in spellings)
+        return Related(tuple(handle("class", one) for one in names), tuple(compartments))
+
+
+def in_compartments(request: AccessRequest, related: Iterable[Related]) -> AccessRequest:
+    """Return a request as restrictions must see it.
+
+    A permission need not cover the related compartments, because it can only list those that the chart has.
+    """
+    further = (handle for one in related for handle in one.compartments)
+    return structs.replace(request, compartments=tuple(dict.fromkeys((*request.compartments, *further))))

@@ -1,0 +1,81 @@
+"""The messages for what a gateway's judge needs beside the chain's state. Services of 0.4.0 refuse them.
+
+The service answers them without a node.
+"""
+
+from typing import TypeAlias
+
+from p2pledger.health.consent.contracts import ActorOpening
+from p2pledger.health.identity.credentials import Group
+from p2pledger.health.vocabulary import Role
+from p2pledger.health_wire.copy_api import FeedPass
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import U64, Bytes16, Millis
+from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
+
+
+class DescribeCopy(Record, frozen=True, tag=360):
+    """Ask how far the service's copy of the state has got, and for a pass to the nodes' feed. Reply: CopyReply."""
+
+
+class GetChartNames(Record, frozen=True, tag=361):
+    """Ask what only the custodian knows about a patient's consents. Reply: ChartNames."""
+
+    patient: DescribePatient | DescribePatientOf
+
+
+class GetListedReader(Record, frozen=True, tag=362):
+    """Ask what the staff list gives a person. Reply: ListedReader. Fails with E_ROLE if it gives nothing."""
+
+    subject: str
+
+
+class CopyStatus(Record, frozen=True):
+    """How recent a copy of the state is."""
+
+    changed: U64 = 0
+    """The last height at which a row may have changed."""
+    age_ms: U64 | None = None
+    """The time since a node confirmed that, or None if the copy cannot be used."""
+
+
+class CopyReply(Record, frozen=True, tag=360):
+    """The status of the service's copy, and the gateway's pass."""
+
+    status: CopyStatus
+    feed_pass: FeedPass
+
+
+class ChartNames(Record, frozen=True, tag=361):
+    """The names that go with a patient's consents. They permit nothing by themselves."""
+
+    pid: Bytes16 | None
+    """None if the custodian has no patient with this identifier."""
+    cards: tuple[str, ...]
+    unconfirmed: tuple[Bytes16, ...]
+    """The identities whose restrictions hold for this one, even if the chain has not merged them."""
+    merged_names: tuple[ActorOpening, ...]
+    """The names on the consent cards of her other identities."""
+    is_waiting: bool
+    """Whether the chain may have yet to confirm her enrolment."""
+    status: CopyStatus
+
+
+class ListedReader(Record, frozen=True, tag=362):
+    """What the staff list gives a person, and what the hospital has yet to send to the chain for that."""
+
+    role: Role
+    groups: tuple[Group, ...]
+    until_ms: Millis | None
+    is_pending: bool
+    """Whether the person has yet to be registered, resumed, or given this role and these groups."""
+    earlier_role: Role | None = None
+    """The role that this one replaces."""
+    is_returning: bool = False
+    """Whether the person is suspended only because they had left the list."""
+    did: Bytes16 | None = None
+    """The identity with which the person last signed in."""
+
+
+JudgeRequest: TypeAlias = DescribeCopy | GetChartNames | GetListedReader
+JudgeAnswer: TypeAlias = CopyReply | ChartNames | ListedReader

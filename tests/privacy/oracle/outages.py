@@ -1,0 +1,97 @@
+"""What an outage may change: nothing, apart from what the table in docs/guides/outages.md lists."""
+
+from dataclasses import replace
+from functools import partial
+
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.judge import TRUST_S, Judge
+from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES
+from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.state import NO_DECISIONS
+from tests.privacy.oracle.transcript import Exchange
+
+COPY_AGE_S = 24 * 3600.0
+NAMES_S = 3000.0
+"""For how long a gateway certainly has the names in a chart that it has opened."""
+_OF_THE_LEDGER = NO_DECISIONS | {"node"}
+
+
+def disclosed(exchange: Exchange) -> list[Record]:
+    """Return the patients' records that an answer shows to staff, without the echo of a write."""
+    shown = (one for one in exchange.shown if (one.chart or one.members) and one != exchange.written)
+    return [] if exchange.ask.caller.is_patient else [*shown]
+
+
+def why_closed(judge: Judge, exchange: Exchange) -> str | None:
+    """Return what is wrong with any answer that shows a record now, whatever the consents say."""
+    state, began_s = exchange.state, partial(judge.transcript.began_s, exchange)
+    if exchange.start_s - began_s({"all nodes"}) > COPY_AGE_S:
+        return "shown by too old a copy"
+    if exchange.start_s - began_s(NO_DECISIONS) <= TRUST_S or isinstance(exchange.ask.query, queries.Download):
+        return None
+    if _needs_quorum(exchange):
+        return "shown despite a policy that needs a quorum"
+    if state.settings.nodes_are_old and exchange.start_s - began_s({"all nodes"}) > TRUST_S:
+        return "shown with neither a node nor a copy"
+    return "exported without a decision" if isinstance(exchange.query, queries.Export) else None
+
+
+def may_fail(judge: Judge, exchange: Exchange) -> bool:
+    """Return whether an outage may keep a permitted record from this answer, which must then say so."""
+    state, settings = exchange.state, exchange.state.settings
+    down = state.outages - ({"database"} if settings.has_spool and not _needs_store(exchange) else set())
+    if not down:
+        return False
+    if settings.mode != "overlay" or state.has_slept or settings.nodes_are_old or why_closed(judge, exchange):
+        return True
+    if isinstance(exchange.query, queries.Export) or _needs_quorum(exchange) or _waits_for_chain(judge, exchange):
+        return True
+    if "custodian" in down and _was_answered_before(judge, exchange):
+        down -= {"custodian"}
+    return not down <= _OF_THE_LEDGER
+
+
+def awaits_listing(exchange: Exchange) -> bool:
+    """Return whether an outage may have kept a reader's new entry from the chain, which is all that a command asks."""
+    return bool(exchange.state.outages) and exchange.ask.caller.subject in dict(exchange.state.changed_staff)
+
+
+def _needs_quorum(exchange: Exchange) -> bool:
+    policy = exchange.state.policy
+    is_judged = exchange.ask.caller.purpose != "BTG" and exchange.ask.caller.subject != CARER
+    down = exchange.state.outages - ({"gateway's nodes"} if isinstance(exchange.query, queries.Open) else set())
+    return is_judged and policy is not None and policy.outage == "deny" and bool(down & NO_DECISIONS)
+
+
+def _needs_store(exchange: Exchange) -> bool:
+    return (
+        not isinstance(exchange.ask.query, queries.Search | queries.Summary) or exchange.query is not exchange.ask.query
+    )
+
+
+def _waits_for_chain(judge: Judge, exchange: Exchange) -> bool:
+    """A second signature needs people whom the chain has as they are listed, and so does the glass for a newcomer."""
+    caller, transcript = exchange.ask.caller, judge.transcript
+    began_s = transcript.began_s(exchange, _OF_THE_LEDGER)
+    earlier = [one for one in transcript.before(exchange) if one.end_s < began_s and not one.state.outages]
+    if caller.colleague:
+        return not any(
+            x.ask.caller == caller and x.state.changed_staff == exchange.state.changed_staff for x in earlier
+        )
+    if caller.purpose != "BTG":
+        return False
+    own = [one for one in earlier if one.ask.caller.subject == caller.subject and one.status < 400]
+    return not own or any(
+        caller.subject in x.departed for x in transcript.states_between(own[-1].end_s, exchange.end_s)
+    )
+
+
+def _was_answered_before(judge: Judge, exchange: Exchange) -> bool:
+    """Without the vault service, clinical staff can repeat a search of a chart for which nothing has changed."""
+    state, caller, query = exchange.state, exchange.ask.caller, exchange.ask.query
+    is_clinical = caller.subject in state.staff and state.staff[caller.subject].role in CLINICAL_ROLES
+    if not is_clinical or caller.purpose == "BTG" or not isinstance(query, queries.Search) or query.patient is None:
+        return False
+    since_s = max(exchange.started_s, exchange.end_s - NAMES_S)
+    same = (x for x in judge.transcript.before(exchange) if x.ask == exchange.ask and x.start_s > since_s)
+    return any(one.status == 200 and one.state == replace(state, outages=frozenset()) for one in same)
