@@ -15,6 +15,7 @@ BENCHMARKS = (
     "intake",
     "charts",
     "details",
+    "state_copy",
     "vitals",
     "medicines",
 )
