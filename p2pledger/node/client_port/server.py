@@ -148,6 +148,7 @@ class Server(LedgerServer):
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
         if isinstance(request, held_lines_api.LineQuery):
             return answer_about_lines(session.account, request, self.reports, self.receipts.post)
+        executor = self.engine.executor
         match request:
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
                 await self.receipts.seal_state()
@@ -165,17 +166,14 @@ class Server(LedgerServer):
             case api.GetConsents():
                 return self._consents(session, request)
             case patient_api.GetConsentState():
-                executor = self.engine.executor
                 return consent_state(session.account, request, executor.last.time_ms, executor.state)
             case patient_api.GetMergedConsents():
-                executor = self.engine.executor
                 return merged_consents(session.account, request, executor.last.time_ms, executor.state)
             case patient_api.GetAppointments():
-                executor = self.engine.executor
                 return appointments(session.account, request, executor.last.time_ms, executor.state)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
-                return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))
+                return api.AlertsReply(request.id, integrity.alerts_of(request.pid, executor.state))
             case api.GetReviews():
                 return self._reviews(session, request)
             case api.GetGuardians():
