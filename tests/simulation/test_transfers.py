@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.pruned import prunable
 from p2pledger.engine.messages import (
@@ -20,6 +21,7 @@ from p2pledger.engine.messages import (
 from p2pledger.engine.ports import PutPruned
 from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.faults import Faults
@@ -194,3 +196,23 @@ def test_a_restart_does_not_forget_the_epochs_of_downloaded_blocks() -> None:
     world.crash(AWAY)
     comes_back(world, crash=0.0)
     assert (world.observer.reached["state taken"], world.observer.reached["state_refused"]) == (1, 0)
+
+
+def test_a_reply_may_not_leave_out_one_blocks_results_or_the_end_of_an_epoch() -> None:
+    """The receiver would stage the first and then fail at every start. After the second, it could verify no peer."""
+    world = World(1, parameters=PARAMETERS)
+    adopt(world, (0, 1, 2, 3), 0)
+    lives(world, 12)
+    node, founding = world.nodes[0], world.consortium.founding
+    true = pruned_blocks.build_past_reply(node.ledger, node.engine.executor, Height(1))
+    (end,) = true.passages
+    bare = tuple(PastBlock(one.header, (), (), (), b"", False) for one in true.blocks[: end.last.height])
+    headers_only = replace(true, blocks=bare, tail=(), certificate=end.certificate)
+    for reply in true, headers_only:
+        pruned_blocks.check_past(reply, founding.header, EpochConfigs(founding))
+    for lie, reason in (
+        (replace(true, blocks=(true.blocks[0], bare[1], *true.blocks[2:])), "only some"),
+        (replace(headers_only, passages=()), "without the epoch change proof"),
+    ):
+        with pytest.raises(InvalidInput, match=reason):
+            pruned_blocks.check_past(lie, founding.header, EpochConfigs(founding))

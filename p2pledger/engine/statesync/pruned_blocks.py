@@ -203,6 +203,10 @@ def check_past(reply: PastReply, parent: Header, charters: EpochConfigs) -> list
         raise InvalidInput(f"the certificate of these blocks does not commit their last header {last.height}")
     check_certificate(certificate, charters.chain, charters.of(last.epoch).validators)
     for block in reply.blocks:
+        if block.is_whole != reply.blocks[0].is_whole:  # The receiver goes by the first and the last block.
+            raise InvalidInput(f"only some of the blocks up to {block.header.height} come with their results")
+        if block.header.next_validators_hash is not None and block.header.epoch == charters.newest.epoch:
+            raise InvalidInput(f"block {block.header.height} ends an epoch, but comes without the epoch change proof")
         if block.is_whole or block.batches:
             _check_bodies(block, charters)
         if block.is_whole:
