@@ -11,7 +11,7 @@ the extra `testing`.
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import TypeAlias
 
 from hypothesis import strategies as st
 
@@ -20,17 +20,17 @@ from p2pledger.sim.adversaries import BY_NAME
 from p2pledger.sim.faults import AIMS, Faults
 from p2pledger.sim.plan import AMNESIAC, Plan
 from p2pledger.sim.script import Action, Crash, Split, Submit, timed
-from p2pledger.sim.steps import RANGE_MAX, Step
+from p2pledger.sim.steps import Step
 
-T = TypeVar("T")
+_Operations: TypeAlias = st.SearchStrategy[Record | Sequence[Record]]
 
 CHOICES_PER_STEP = 6
 """How many of a round's random numbers Hypothesis shrinks one by one. Any further ones come from one seed."""
-_NUMBERS = st.integers(1, RANGE_MAX).map(lambda number: number - 1)
-_PAUSES_MS = (200, 100, 40, 5)
-"""The times between two submissions. They shrink to the longest, which gives each transaction its own block."""
+_NUMBER_BYTES = 3
+_ROUND_MS = 100
+"""Each round has its own period, so that removing one does not move the others or their outages."""
 _DURATIONS_MS = (200, 1_000, 3_000)
-_BURSTS, _BURST_SLOTS = 6, 10
+_ROUNDS, _ROUNDS_PER_OUTAGE = 60, 10
 _COVERED_STEPS = 30
 """From this many steps on, a run must pass the workload's check of coverage, and gets further rounds if it needs them.
 
@@ -38,17 +38,9 @@ Those rounds cannot be shrunk, so a shorter plan has none.
 """
 
 
-def _one_of(*values: T) -> st.SearchStrategy[T]:
-    """Return a strategy like `sampled_from` that counts from 1.
-
-    Before it removes anything, Hypothesis spends several runs on each small number whose range starts at 0.
-    """
-    return st.integers(1, len(values)).map(lambda number: values[number - 1])
-
-
 def _share(most: float) -> st.SearchStrategy[float]:
     """Return a strategy for a probability from 0 to `most`, in round steps that shrink to zero."""
-    return _one_of(*(most * step / 4 for step in range(5)))
+    return st.integers(0, 4).map(lambda step: most * step / 4)
 
 
 @st.composite
@@ -77,47 +69,46 @@ def fault_sets(draw: st.DrawFn) -> Faults:
     )
 
 
-@st.composite
-def _usually(draw: st.DrawFn, values: st.SearchStrategy[T]) -> T | None:
-    """Generate a value nine times in ten, and otherwise None, to which it shrinks."""
-    return draw(values) if draw(_one_of(False, *[True] * 9)) else None
+# Hypothesis keeps its lists and its first examples short, and needs a run for each value that it simplifies. So every
+# example has the same slots, and each slot is one string of bytes, which stands for nothing if its last byte is zero.
 
 
-def _outages(nodes: int, honest: Sequence[int]) -> st.SearchStrategy[Action]:
-    """Return a strategy for one crash or partition. These last longer than the ones that `Faults` causes."""
-    crashes = st.builds(Crash, _one_of(*honest), _one_of(*_DURATIONS_MS))
-    if nodes == 1:
-        return crashes
-
-    def outage(is_split: bool, crash: Crash, members: int) -> Action:
-        side = {node for node in range(nodes) if members >> node & 1}
-        return Split(side, set(range(nodes)) - side, crash.for_ms) if is_split else crash
-
-    return st.builds(outage, _one_of(False, True), crashes, st.integers(1, 2**nodes - 2))
+def _slot(draw: st.DrawFn, size: int) -> bytes | None:
+    data = draw(st.binary(min_size=size + 1, max_size=size + 1))
+    return data[:-1] if data[-1] else None
 
 
-@st.composite
+def _outage(data: bytes, nodes: int, honest: Sequence[int]) -> Action:
+    """Return a crash or a partition. These last longer than the ones that `Faults` causes."""
+    kind, duration, first, size = data
+    for_ms = _DURATIONS_MS[duration % len(_DURATIONS_MS)]
+    if nodes == 1 or kind % 2 == 0:
+        return Crash(honest[first % len(honest)], for_ms)
+    side = {(first + offset) % nodes for offset in range(1 + size % (nodes // 2))}
+    return Split(side, set(range(nodes)) - side, for_ms)
+
+
+def _step(data: bytes, at_ms: int, round_: int) -> Step:
+    *choices, seed = (int.from_bytes(data[at : at + _NUMBER_BYTES]) for at in range(0, len(data), _NUMBER_BYTES))
+    return Step(at_ms, round_, tuple(choices), seed)
+
+
 def _happenings(
-    draw: st.DrawFn, submissions: st.SearchStrategy[Step | Action], outages: st.SearchStrategy[Action]
+    draw: st.DrawFn, nodes: int, honest: Sequence[int], operations: _Operations | None
 ) -> tuple[tuple[Step, ...], list[tuple[int, Action]]]:
     """Generate submissions with outages between them. Return the steps, and the script's actions with their times."""
-    # Hypothesis keeps its first examples and its lists short. So every example has the same slots, each of which is
-    # usually filled and shrinks to empty. A slot is one round, so that emptying it does not change the later ones.
-    halves = st.tuples(*[st.tuples(_one_of(*_PAUSES_MS), _usually(submissions))] * (_BURST_SLOTS // 2))
-    bursts = st.tuples(_usually(outages), halves, halves)
     steps: list[Step] = []
     actions: list[tuple[int, Action]] = []
-    now = 100  # The nodes have found each other by then.
-    for number, (outage, first, second) in enumerate(draw(st.tuples(*[bursts] * _BURSTS))):
-        actions += [] if outage is None else [(now, outage)]
-        for round_, (pause_ms, submission) in enumerate((*first, *second), number * _BURST_SLOTS):
-            if submission is None:
-                continue
-            if isinstance(submission, Step):
-                steps.append(replace(submission, at_ms=now, round=round_))
+    for round_ in range(_ROUNDS):
+        now = (round_ + 1) * _ROUND_MS
+        if round_ % _ROUNDS_PER_OUTAGE == 0 and (data := _slot(draw, 4)):
+            actions.append((now, _outage(data, nodes, honest)))
+        if data := _slot(draw, 2 if operations is not None else 1 + _NUMBER_BYTES * (CHOICES_PER_STEP + 1)):
+            now += data[0] % _ROUND_MS
+            if operations is None:
+                steps.append(_step(data[1:], now, round_))
             else:
-                actions.append((now, submission))
-            now += pause_ms
+                actions.append((now, Submit(data[1] % nodes, draw(operations))))
     return tuple(steps), actions
 
 
@@ -135,18 +126,12 @@ def fault_plans(
     """
     most = (nodes - 1) // 3 if byzantine is None else min(byzantine, (nodes - 1) // 3)
     names = st.sampled_from([*sorted(BY_NAME), AMNESIAC])
-    liars = draw(st.dictionaries(st.integers(0, nodes - 1), names, max_size=most))
-    submissions: st.SearchStrategy[Step | Action]
-    if operations is None:
-        choices = st.tuples(*[_NUMBERS] * CHOICES_PER_STEP)
-        submissions = st.builds(Step, st.just(0), st.just(0), choices, _NUMBERS)
-    else:
-        submissions = st.builds(Submit, _one_of(*range(nodes)), operations)
+    liars = draw(st.builds(dict) | st.dictionaries(st.integers(0, nodes - 1), names, max_size=most))
     honest = [index for index in range(nodes) if index not in liars]
-    faults = draw(st.just(Faults()) | fault_sets())  # First, because without them the other steps shrink faster.
     seed = draw(st.integers(0, 2**32 - 1))
-    steps, actions = draw(_happenings(submissions, _outages(nodes, honest)))
-    rounds = _BURSTS * _BURST_SLOTS if len(steps) >= _COVERED_STEPS else 0
+    steps, actions = _happenings(draw, nodes, honest, operations)
+    faults = draw(st.just(Faults(delay_ms=(10, 10))) | fault_sets())
+    rounds = _ROUNDS if len(steps) >= _COVERED_STEPS else 0
     plan = Plan(seed, nodes, heights, rounds, faults, liars, script=timed(actions), steps=steps)
     window = draw(st.sampled_from([4, 1, 2, 8]))
     interval = draw(st.sampled_from([10, 5, 100]))

@@ -130,7 +130,9 @@ def test_generated_operations_reach_the_contract():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_the_default_plans_find_the_bug_and_shrink_it():
+def test_the_default_plans_find_the_bug_and_shrink_it(monkeypatch):
+    # Hypothesis stops shrinking after five minutes, which would make the result depend on the machine's speed.
+    monkeypatch.setattr("hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS", 900)
     assert len(failure_among(fault_plans(), Phase.shrink).plan.steps) <= 5
 
 
