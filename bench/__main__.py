@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from bench import tables
-from bench.compare import MARGIN, changed_conditions, compare
+from bench import comparison_files, tables
+from bench.compare import MARGIN, FigureComparison, changed_conditions, compare
 from bench.environment import describe, differences
 from bench.goals import judge_all
 from bench.progress import ProgressDisplay
@@ -219,7 +219,20 @@ def compare_runs(arguments: argparse.Namespace) -> int:
     for note in notes:
         print(f"note    {note}")
     print(f"{words['better']} better, {words['same']} the same, {words['worse']} worse, {words['unclear']} unclear")
+    if arguments.out is not None and lines:
+        methods = dict.fromkeys("simulated" if point.is_simulated else "measured" for point in (*before, *after))
+        _write_comparison(arguments, lines, " and ".join(methods))
     return 1 if words["worse"] or not lines else 0
+
+
+def _write_comparison(arguments: argparse.Namespace, lines: list[FigureComparison], method: str) -> None:
+    arguments.out.mkdir(parents=True, exist_ok=True)
+    comparison_files.write_csv(lines, arguments.margin, method, arguments.out)
+    title = f"{Path(arguments.before).name} → {Path(arguments.after).name} ({method})"
+    try:
+        comparison_files.draw(lines, title, arguments.out)
+    except ImportError:
+        print("note    there is no plot, because matplotlib is missing; install it with 'make .venv/.bench'")
 
 
 def list_scenarios(arguments: argparse.Namespace) -> int:
@@ -340,6 +353,7 @@ def main() -> int:
     command.add_argument("before")
     command.add_argument("after")
     command.add_argument("--margin", type=float, default=MARGIN, help="treat ratios this close to 1 as unchanged")
+    command.add_argument("--out", type=Path, metavar="DIR", help="also write the comparison as a CSV file and a plot")
     command.set_defaults(do=compare_runs)
     command = commands.add_parser("list", help="list the built-in scenarios")
     command.set_defaults(do=list_scenarios)
