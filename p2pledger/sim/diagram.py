@@ -7,7 +7,6 @@ every event has a line of text, and idle periods are cut short.
 import html
 from collections.abc import Iterator, Sequence
 
-from p2pledger.sim.message_names import describe_message
 from p2pledger.sim.notation import shortened
 from p2pledger.sim.timeline import Event, Message, Timeline, describe_broadcast
 
@@ -138,7 +137,7 @@ def _moments(messages: Sequence[Message]) -> set[int]:
 
 
 def _layer_of(message: Message) -> str:
-    return _LAYER_OF.get(describe_message(message.body).kind, "other")
+    return _LAYER_OF.get(message.described.kind, "other")
 
 
 def _layer_styles() -> str:

@@ -21,6 +21,8 @@ KINDS = (
     *(_kind_of(kind) for kind in get_args(wire.PeerMessage) if kind not in (wire.Agreement, wire.Relay)),
 )
 """The kinds of message that a script can name."""
+LARGE_BYTES = 64 * 1024
+"""The size from which the simulator avoids keeping copies of a message or a batch."""
 
 
 class Described(NamedTuple):
@@ -34,7 +36,7 @@ class Described(NamedTuple):
     """The node that wrote the message, if it is being relayed."""
 
 
-@lru_cache(256)
+@lru_cache(16)
 def describe_message(body: bytes) -> Described:
     """Describe an encoded message. A relayed message is described by its content."""
     try:

@@ -4,8 +4,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import Literal, NamedTuple
+from zlib import crc32
 
-from p2pledger.sim.message_names import describe_message
+from p2pledger.sim.message_names import LARGE_BYTES, Described, describe_message
 
 ENTRIES_MAX = 30_000
 """How many of the latest entries are kept, so that a long run needs no more memory than a short one."""
@@ -37,6 +38,12 @@ class Message(NamedTuple):
     body: bytes
     delays: Sequence[int]
     """The time that each copy of the message takes to arrive. It is empty if the message is lost."""
+    summary: Described | None = None
+    """The description of a large message. `body` is then only its checksum."""
+
+    @property
+    def described(self) -> Described:
+        return self.summary or describe_message(self.body)
 
 
 class Timeline:
@@ -61,6 +68,8 @@ class Timeline:
 
     def add_message(self, message: Message) -> None:
         """Record a message."""
+        if len(message.body) >= LARGE_BYTES:
+            message = message._replace(body=crc32(message.body).to_bytes(4), summary=message.described)
         self.entries.append(message)
         if self._log is not None:
             self._log.append(f"{message.at_ms} {describe_broadcast([message])}")
@@ -88,7 +97,7 @@ def describe_broadcast(copies: Sequence[Message]) -> str:
     """Describe one message, given the copies of it that went to different nodes."""
     targets = ", ".join(f"{copy.target} ({_fate(copy)})" for copy in copies)
     nodes = "node" if len(copies) == 1 else "nodes"
-    return f"node {copies[0].source} sends {describe_message(copies[0].body).text} to {nodes} {targets}"
+    return f"node {copies[0].source} sends {copies[0].described.text} to {nodes} {targets}"
 
 
 def _fate(message: Message) -> str:

@@ -6,6 +6,7 @@ execution do not: a node that restarts executes its last blocks again without re
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from p2pledger.sim.checker.accesses import Accesses
 from p2pledger.sim.checker.blocks import Header, Receipt, Transaction, read_receipt
@@ -33,13 +34,16 @@ class HealthChecker:
         self._terms, self._chain, self._reached = terms, chain, reached
         self._shape = Shape.of(terms.known(0))
         self._transactions: dict[bytes, Transaction] = {}
+        self._operations: dict[bytes, bytes] = {}
+        """One copy of equal operations. A flood of junk repeats the same large ones."""
         self._receipts: dict[int, list[Receipt]] = {}
         self._vouchings: list[Vouching] = []
         self._listings: list[Listing] = []
 
     def submitted(self, transaction: Transaction) -> None:
         """Record a client's transaction."""
-        self._transactions[transaction.id] = transaction
+        operations = self._operations.setdefault(transaction.operations, transaction.operations)
+        self._transactions[transaction.id] = replace(transaction, operations=operations)
 
     def flushing(self, height: int, receipts: Iterable[bytes]) -> None:
         """Record the receipts of a block that an honest node is about to flush."""
