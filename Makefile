@@ -7,6 +7,9 @@ WORKERS ?= 2
 SEEDS ?= 3000
 CORES ?= $(shell nproc)
 SIM_LONG = $(PY) -m p2pledger sim run --jobs $(CORES)
+# Each commit has seeds of its own, far above those that tests name.
+FIRST ?= $(shell printf '1%d000' 0x$$(git rev-parse --short=7 HEAD))
+SIM_RELEASE = $(SIM_LONG) --journal build/sim-release-$(FIRST).jsonl
 SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
@@ -20,14 +23,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := applications simulate-all mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
+EXTENDED := applications simulate-all peer-checks protocol-experiment mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -199,6 +202,21 @@ sim-long: $(VENV)/.runtime  ## the long simulation, all cores, resumable: 100 mi
 	$(SIM_LONG) --layer twins --nodes 4 --seeds 100000 --journal build/sim-long/twins-4.jsonl
 	$(SIM_LONG) --nodes 4 --seeds $(SEEDS) --journal build/sim-long/engine-4.jsonl
 	$(SIM_LONG) --nodes 7 --seeds $(SEEDS) --journal build/sim-long/engine-7.jsonl
+
+sim-release: $(VENV)/.runtime  ## a plain `sim run`, the README's command, and 1,000 new seeds of each workload; takes hours, resumable
+	@mkdir -p build
+	$(SIM_RELEASE)
+	$(SIM_RELEASE) --nodes 7 --byzantine 2 --seeds 1000 --profile nasty
+	for workload in registers hospital upgrade restrictions restrictions-upgrade clinic leases; do \
+		$(SIM_RELEASE) --first $(FIRST) --seeds 1000 --workload $$workload || exit; done
+	$(SIM_RELEASE) --first $(FIRST) --seeds 1000 --workload edge-cases --profile calm
+	$(SIM_RELEASE) --first $(FIRST) --seeds 1000 --profile lies
+
+peer-checks: $(VENV)/.dev  ## remove each check of a peer's message in turn, and write tests/peer_checks/README.md
+	$(PY) -m tests.peer_checks
+
+protocol-experiment: $(VENV)/.dev $(VENV)/.bench  ## the guide "Change the protocol", word for word
+	$(PY) -m pytest -q tests/simulation --group experiment
 
 $(VENV)/.fuzz: $(VENV)/.dev requirements/fuzz.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/fuzz.txt

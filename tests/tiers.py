@@ -27,6 +27,7 @@ GROUPS = {
     "browser": 0,
     "cometbft": 0,
     "containers": 0,
+    "experiment": 0,
     "guides": 0,
     "hospital": 0,
     "observers": 0,

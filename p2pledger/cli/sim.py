@@ -159,8 +159,8 @@ def run(
       gateway  such nodes, and gateways that journal accesses while the
                chain stalls; needs the extra 'gateway'
 
-    On the layer 'engine', each seed runs 'registers' and then one of the health workloads, in turn. The layer 'node'
-    takes 'hospital', 'restrictions' and their upgrades in turn. The built-in workloads are:
+    On the layer 'engine', each seed runs 'registers', one of the health workloads in turn, and the profile 'lies'. The
+    layer 'node' takes 'hospital', 'restrictions' and their upgrades in turn. The built-in workloads are:
 
     \b
       registers             a key-value store, enough for consensus

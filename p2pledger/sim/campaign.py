@@ -9,8 +9,10 @@ from itertools import chain, repeat
 
 from p2pledger.primitives import signatures
 from p2pledger.primitives.ids import TransactionId
+from p2pledger.sim.adversaries import Fabricator
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.violations import liveness_bound_ms
+from p2pledger.sim.eclipse import Eclipse
 from p2pledger.sim.explain import explain
 from p2pledger.sim.failure import Failure
 from p2pledger.sim.machine_faults import MachineFaultInjector
@@ -61,15 +63,18 @@ class Result:
 
 def run_seed(seed: int, n: int, heights: int = 20, profile: str = "swarm", byzantine: int | None = None) -> Result:
     """Draw the plan for a seed and run it. Raises a Failure, with the command that replays it."""
-    return run_drawn(draw(seed, n, profile, heights, byzantine), profile, byzantine)
+    return run_drawn(draw(seed, n, profile, heights, byzantine), profile, byzantine, heights)
 
 
-def run_drawn(plan: Plan, profile: str, byzantine: int | None) -> Result:
-    """Run a plan that was drawn with these arguments. Raises a Failure, with the command that replays it."""
+def run_drawn(plan: Plan, profile: str, byzantine: int | None, heights: int | None = None) -> Result:
+    """Run a plan that was drawn with these arguments. Raises a Failure, with the command that replays it.
+
+    A profile may give a plan other `heights` than it was drawn with. By default they are the same.
+    """
     try:
         return run_plan(plan)
     except Failure as failure:
-        words = [plan.seed, "--nodes", plan.nodes, "--heights", plan.heights, "--profile", profile]
+        words = [plan.seed, "--nodes", plan.nodes, "--heights", heights or plan.heights, "--profile", profile]
         words += [] if byzantine is None else ["--byzantine", byzantine]
         words += ["--rules", (failure.plan or plan).rules, *(("--workload", plan.workload) if plan.workload else ())]
         failure.add_line(f"replay with: p2pledger sim replay {shlex.join(map(str, words))}")
@@ -137,6 +142,8 @@ def _run(world: World, plan: Plan) -> None:
     if plan.rounds:  # Otherwise only the script is meant to submit.
         _finish_workload(world)
         world.check_coverage()
+    if plan.eclipse:
+        Eclipse(world, plan.eclipse).run()
 
 
 def _finish_workload(world: World) -> None:
@@ -166,7 +173,7 @@ def _spelt_out(plan: Plan, world: World) -> list[Plan]:
     else:
         plan = replace(plan, steps=(*map(_resolved, plan.steps, recording.steps), *plan.steps[len(recording.steps) :]))
     calm = replace(plan.faults, crash=0.0, crash_aimed=0.0, disk=0.0, disk_full=0.0, partition=0.0, isolate=0.0)
-    if calm == plan.faults or plan.mishaps:
+    if calm == plan.faults or plan.mishaps or plan.eclipse:
         return [plan]
     actions = [(at_ms - world.began_ms, action) for at_ms, action in recording.actions if at_ms >= world.began_ms]
     return [plan, replace(plan, faults=calm, script=(*timed(actions), end))]
@@ -217,7 +224,10 @@ def _replay_steps(world: World, steps: Sequence[Step], changes: Sequence[Members
 def _propose_change(world: World, wanted: list[Members], round_: int) -> None:
     if wanted and round_ % CHANGE_ROUNDS == 0:
         if world.seated == list(wanted[0]):
-            del wanted[0]
+            members = wanted.pop(0)
+            if any(isinstance(one, Fabricator) for one in world.adversaries.values()):
+                # An epoch with the same validators lets a liar pass off the last epoch's certificates.
+                adopt(world, members, world.random.choice(world.seated))
         else:  # the previous proposal may have been lost or come too early
             adopt(world, wanted[0], world.random.choice(world.seated))
 

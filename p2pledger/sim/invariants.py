@@ -46,6 +46,8 @@ MEANINGS = {
     "I20": "An access was allowed or denied against the consents, credentials or policies",
     "I21": "Somebody changed or saw consents or proxies against the rules",
     "I22": "A block's budget of steps was exceeded, or turned away an access without need",
+    "I23": "An honest node believed a lie that it should have refused",
+    "I24": "An honest validator voted against its own lock, or without a NEW-VIEW of the view's primary",
     "P3": "An invalid block was committed",
     "P9": "A validator voted in a view that it had already left",
     "P11": "A validator sent a view change that its peers cannot accept",

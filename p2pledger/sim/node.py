@@ -15,6 +15,7 @@ from p2pledger.engine.events import (
     Answer,
     Archive,
     Archived,
+    BatchVerified,
     BlockExecuted,
     Disconnect,
     EngineEffect,
@@ -50,6 +51,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 from p2pledger.sim import explain, store_reports
+from p2pledger.sim.acceptance import EngineWatch
 from p2pledger.sim.byzantine_engine import disable_rollback_detection
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_in, make_archive
@@ -149,6 +151,7 @@ class SimNode:
         self.is_amnesiac = is_amnesiac
         """Whether the node loses its disk in every crash. Such a node counts as faulty."""
         self.engine: Engine | None = None
+        self._watch: EngineWatch | None = None
         self.incarnation = 0
         """A counter of starts and crashes. Events addressed to an earlier incarnation are dropped."""
         self.checked = 0
@@ -220,6 +223,8 @@ class SimNode:
         self.engine.flushing.letting_go.retention = self._world.retentions.get(self.index, Retention())
         if self.adversary is not None:
             disable_rollback_detection(replica)
+        elif self._world.adversaries and self.is_honest:
+            self._watch = EngineWatch(self._world, self, self.engine)
         replica.recall(self.memory.floor.lost, self.memory.first_start)
         if self._world.relays_remembered is not None:
             self.engine.router.remembered_max = self._world.relays_remembered
@@ -252,7 +257,7 @@ class SimNode:
 
     def crash(self) -> None:
         """Crash the node. Whatever is not durable is lost, and a flush in progress may or may not survive."""
-        self.engine = None
+        self.engine = self._watch = None
         self.incarnation += 1
         self.wake_at = None
         self.stalled_until = 0
@@ -400,6 +405,8 @@ class SimNode:
                     events += 1
                     assert events < TURN_EVENTS_MAX, "the engine keeps producing events within one turn"
                     queue.append(engine.handle(event, moment))
+        if self._watch is not None:
+            self._watch.follow_epoch()
         tip, replica = self.ledger.tip(), engine.replica
         is_due = tip >= self._floor_at + FLOOR_EVERY_HEIGHTS or self.memory.floor.lost is not None
         if is_due and replica.recovery.allows(replica.view):
@@ -436,7 +443,7 @@ class SimNode:
                 self._observer.reached["stalled sync"] += 1
                 self.stalled_until = now + self._chance.randint(1, faults.stall_ms)
         try:
-            self.ledger.apply(writes)
+            self.ledger.apply([*map(self._world.large_batches.share_write, writes)])
         except StoreError as error:
             if not self.ledger.fail_next_apply:
                 raise
@@ -477,6 +484,14 @@ class SimNode:
             return None
         return result
 
+    def _verify_batch(self, engine: Engine, job: VerifyBatch) -> EngineEvent:
+        result = engine.checker.batch(job)
+        if not isinstance(result, BatchVerified):
+            return result
+        if self._watch is not None:
+            self._watch.check_batch(result)
+        return self._world.large_batches.share_verified(result)
+
     def _perform_one(self, engine: Engine, effect: EngineEffect) -> EngineEvent | None:
         """Perform an effect, and return the event that results immediately, if any."""
         match effect:
@@ -487,7 +502,7 @@ class SimNode:
             case VerifyMessage():
                 return self._verify(engine, effect)
             case VerifyBatch():
-                return engine.checker.batch(effect)
+                return self._verify_batch(engine, effect)
             case SignMessage():
                 return OwnSigned(self._sign(engine, effect))
             case BlockExecuted():
@@ -553,4 +568,7 @@ class SimNode:
         match message:
             case Prepare(view=view) if view > 0 and engine.replica.base == (message.height, message.block_hash):
                 self._observer.reached["tip prepared again"] += 1
-        return Signed(message, self.consensus.sign(statement(self._founding.chain, message)))
+        signed = Signed(message, self.consensus.sign(statement(self._founding.chain, message)))
+        if self._world.adversaries:
+            self._world.accepted.known.add(signed)
+        return signed

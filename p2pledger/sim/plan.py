@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
@@ -17,9 +17,19 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.sim import members
-from p2pledger.sim.adversaries import BY_NAME
+from p2pledger.sim.adversaries import BY_NAME, Fabricator
+from p2pledger.sim.eclipse import Sync
 from p2pledger.sim.faults import AIMS, Faults
-from p2pledger.sim.machine_faults import ALL, KINDS, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
+from p2pledger.sim.machine_faults import (
+    ALL,
+    KINDS,
+    LIVES,
+    LONG_HEIGHTS,
+    RELAYS_REMEMBERED,
+    Mishap,
+    draw_changes,
+    draw_mishaps,
+)
 from p2pledger.sim.members import Members
 from p2pledger.sim.references import BUILT_IN, build_workload
 from p2pledger.sim.script import Instruction, describe
@@ -31,7 +41,9 @@ from p2pledger.sim.world import World
 
 AMNESIAC = "Amnesiac"
 """The name of a faulty node that runs honest code but loses its disk in every crash."""
-PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, members.PROFILE)
+LIES = "lies"
+"""The profile with generated lies. The others leave out its adversary, so that their seeds keep their meaning."""
+PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, members.PROFILE, LIES)
 _NEWEST = "newest"
 """How a scenario file says that it names no protocol version."""
 
@@ -81,6 +93,8 @@ class Plan:
     Otherwise, a plan with steps or a script begins after the workload's `prepare_chain`. A scenario file with steps but
     without this field is older than the field, and means True.
     """
+    eclipse: Sync = ""
+    """After healing, the last candidate loses its disk and gets this kind of data from a liar alone."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "script", tuple(self.script))
@@ -140,6 +154,7 @@ class Plan:
             *(f"nodes {a} and {b} have no link" for a, b in self.cut),
             *(f"machine fault: {mishap.kind}, on nodes {list(mishap.nodes)}" for mishap in self.mishaps),
             *(f"the validators change to {list(change)}" for change in self.changes),
+            *([f"the last node syncs its {self.eclipse} from a liar"] if self.eclipse else []),
             *(f"script: {line}" for line in describe(self.script)),
         ]
 
@@ -188,6 +203,10 @@ def _problems(plan: Plan) -> Iterator[str]:
     for mishap in plan.mishaps:
         if mishap.kind not in KINDS:
             yield unknown("kind of machine fault", mishap.kind, KINDS)
+    if plan.eclipse not in get_args(Sync):
+        yield unknown("eclipse", plan.eclipse, get_args(Sync)[1:])
+    if plan.eclipse and not (plan.candidates and Fabricator.__name__ in plan.liars.values()):
+        yield "an eclipse needs a candidate and a Fabricator"
     if any(a == b for a, b in plan.cut):
         yield "cut: a node has no link to itself that could be cut"
     count = plan.nodes + plan.candidates
@@ -256,6 +275,8 @@ def draw(seed: int, n: int, profile: str = "swarm", heights: int = 20, byzantine
     chance = random.Random(f"draw {seed} {n} {profile}")
     if profile == members.PROFILE:
         return _draw_members(chance, seed, n, heights, byzantine)
+    if profile == LIES:
+        return _draw_lies(chance, seed, n, heights, byzantine)
     if profile in LIVES:
         return _draw_machine_faults(chance, seed, n, profile, heights, byzantine)
     likely = _FaultDrawer(chance, {"nasty": 1.6}.get(profile, 1.0))
@@ -323,6 +344,45 @@ def _draw_members(chance: random.Random, seed: int, n: int, heights: int, byzant
     return replace(plan, candidates=members.CANDIDATES, changes=changes, rules=1)
 
 
+def _draw_lies(chance: random.Random, seed: int, n: int, heights: int, byzantine: int | None) -> Plan:
+    """Draw a plan with generated lies, and with what gives them an occasion: short terms, restarts, epochs and sync."""
+    if n < 4 or byzantine == 0:
+        raise InvalidInput(f"the profile {LIES!r} needs at least four nodes and one Byzantine validator")
+    liars = dict.fromkeys(chance.sample(range(n), byzantine or chance.randint(1, (n - 1) // 3)), Fabricator.__name__)
+    parameters = Parameters(
+        window=chance.choice([1, 2, 4]),
+        timeout_ms=300,
+        timeout_cap_ms=2_400,
+        checkpoint_interval=chance.choice([2, 5, 10]),
+        term_heights=chance.choice([2, 3, 5]),
+    )
+    likely = _FaultDrawer(chance, 1.0)
+    faults = Faults(
+        loss=likely(0.4, 0.1),
+        delay_ms=(1, chance.choice([10, 10, 50])),
+        isolate_at=chance.choice(AIMS),
+        isolate=likely(0.4, 0.05),
+        crash=likely(0.5, 0.002),
+    )
+    plan, same = Plan(seed, n, heights, 2 * heights, faults, liars, parameters), (tuple(range(n)),)
+    match seed % 10:
+        case 0 | 5:
+            return replace(plan, cut=_cut(chance, n, liars))
+        case 1 | 6:
+            return replace(
+                plan, changes=same * 4, faults=replace(faults, isolate_at="NewView", isolate=0.3, isolate_ms=400)
+            )
+        case 2 | 7:
+            return replace(plan, heights=heights // 2, rounds=heights, candidates=1, changes=same, eclipse="blocks")
+        case 3 | 8:
+            return replace(
+                plan, heights=heights // 2, rounds=heights, candidates=1, changes=same * (seed % 2), eclipse="state"
+            )
+        case 4:
+            return replace(plan, rounds=3 * heights, candidates=1, eclipse="lines", workload="leases")
+    return Plan(seed, n, max(heights, LONG_HEIGHTS), 10, Faults(), liars, candidates=1, eclipse="certificates")
+
+
 class _FaultDrawer:
     """A callable that draws a fault's intensity: 0 if the fault is off, and otherwise up to `most`."""
 
@@ -369,7 +429,7 @@ def _clients(likely: _FaultDrawer) -> dict[str, Any]:
 
 
 def _liars(chance: random.Random, n: int, count: int) -> dict[int, str]:
-    names = [*sorted(BY_NAME), AMNESIAC, "Equivocator", "Deceiver"]
+    names = [*sorted(BY_NAME.keys() - {Fabricator.__name__}), AMNESIAC, "Equivocator", "Deceiver"]
     return {index: chance.choice(names) for index in chance.sample(range(n), count)}
 
 

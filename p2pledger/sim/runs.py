@@ -17,9 +17,9 @@ from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim import campaign, core, members, twins, whole
 from p2pledger.sim.checker import InvariantBroken
-from p2pledger.sim.core import standby
+from p2pledger.sim.core import fabricator, standby
 from p2pledger.sim.invariants import in_words
-from p2pledger.sim.plan import Plan, draw
+from p2pledger.sim.plan import LIES, Plan, draw
 from p2pledger.sim.workload import CallCounts
 
 CHUNK = 25
@@ -60,7 +60,9 @@ class Kind:
     def plan(self, seed: int) -> Plan:
         """Draw the plan for a seed on the engine layer."""
         plan = draw(seed, self.nodes, self.profile, self.heights, self.byzantine)
-        return replace(plan, workload=self.workload, rules=self.rules or plan.rules)
+        if self.profile == LIES and self.workload not in ("", plan.workload or "registers"):
+            plan = replace(plan, changes=())  # Only the key-value store can change the validators.
+        return replace(plan, workload=self.workload or plan.workload, rules=self.rules or plan.rules)
 
     def plans(self, seed: int) -> list[Plan]:
         """Draw all plans for a seed on the engine layer."""
@@ -68,13 +70,15 @@ class Kind:
 
     def parts(self, seed: int) -> list["Kind"]:
         """Return the runs of a seed on the engine layer. Only the key-value store can run the profile `members`."""
-        if self.workload or self.profile == members.PROFILE:
+        if self.workload or self.profile in (members.PROFILE, LIES):
             return [self]
+        has_liars = self.profile in ("byzantine", "swarm", "nasty") and self.nodes >= 4 and self.byzantine != 0
+        lies = [replace(self, profile=LIES)] if has_liars else []
         health = replace(self, workload=HEALTH_WORKLOADS[seed % len(HEALTH_WORKLOADS)])
         if health.workload != EDGE_CASES_AFTER or self.rules not in (None, PROTOCOL_VERSION):
-            return [self, health]
+            return [self, health, *lies]
         # Faults would only keep it from getting through its list.
-        return [self, health, replace(self, workload="edge-cases", profile="calm", byzantine=None)]
+        return [self, health, replace(self, workload="edge-cases", profile="calm", byzantine=None), *lies]
 
     @property
     def name(self) -> str:
@@ -181,10 +185,14 @@ def _run_one(kind: Kind, seed: int, tally: Tally) -> None:
     results: Sequence[campaign.Result | core.CoreResult]
     if kind.layer == "core":
         results = [core.run_seed(seed, kind.nodes)]
+        if kind.nodes >= 4:  # Only its situations count, so that a seed keeps its digest and its figures.
+            tally.reached.update(fabricator.run_seed(seed, kind.nodes).reached)
     elif kind.layer == "spares":
         results = [standby.run_seed(seed, kind.nodes)]
     else:
-        results = [campaign.run_drawn(part.plan(seed), part.profile, part.byzantine) for part in kind.parts(seed)]
+        results = [
+            campaign.run_drawn(part.plan(seed), part.profile, part.byzantine, part.heights) for part in kind.parts(seed)
+        ]
     for result in results:
         tally.messages += result.messages
         tally.simulated_ms += result.simulated_ms

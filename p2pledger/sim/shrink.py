@@ -21,7 +21,6 @@ from p2pledger.sim.failure import Failure
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.plan import Plan
 from p2pledger.sim.script import AtTime, Instruction, Trigger
-from p2pledger.sim.script_runner import ScriptError
 from p2pledger.sim.steps import LARGEST, RANGE_MAX, Choices, Step
 from p2pledger.sim.workload import Workload
 
@@ -54,7 +53,7 @@ def shrink(
     def shows_the_bug(candidate: Plan) -> bool:
         nonlocal smallest
         progress()
-        with suppress(ScriptError):
+        with suppress(InvalidInput):
             failure = _failure_of(candidate, workload)
             if failure is None or failure.finding.cause != first.finding.cause:
                 return False
@@ -151,13 +150,17 @@ class _Shrinker:
     def _spell_out(self) -> None:
         """Replace chance by lists of rounds and faults, from which single items can then be removed."""
         recorded = [self._plan, *self._recorded()][-2:]
-        calm = [replace(plan, faults=Faults(), liars={}, cut=(), mishaps=(), changes=(), tidy=()) for plan in recorded]
+        calm = [
+            replace(plan, faults=Faults(), liars={}, cut=(), mishaps=(), changes=(), tidy=(), eclipse="")
+            for plan in recorded
+        ]
         for candidate in (*calm, *reversed(self._recorded())):
             if self._accepts(candidate):
                 return
 
     def _remove_faults(self) -> None:
         self._try(heights=0)
+        self._try(eclipse="")
         self._try(parameters=Plan(0).parameters)
         self._reduce(sorted(self._plan.liars.items()), lambda kept: self._try(liars=dict(kept)))
         for name in ("cut", "mishaps", "changes", "tidy"):

@@ -4,7 +4,16 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from p2pledger.engine.lines.store import LineStore
-from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush, StateStore
+from p2pledger.engine.ports import (
+    AppendBlock,
+    KeepCertificate,
+    KeepCharter,
+    LedgerWrite,
+    PutBody,
+    PutJournal,
+    StateFlush,
+    StateStore,
+)
 from p2pledger.health.access.log_format import PatientLogs
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.checker import Observer
@@ -31,6 +40,8 @@ def report_writes(observer: Observer, node: int, writes: Sequence[LedgerWrite]) 
     for write in writes:
         if isinstance(write, KeepCharter):
             observer.entered(node, encode(write.charter))
+        elif isinstance(write, KeepCertificate):
+            observer.certified(node, encode(write.certificate))
 
 
 def report_receipts(observer: Observer, node: int, flush: StateFlush) -> None:

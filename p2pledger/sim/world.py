@@ -33,6 +33,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, NodeId, TransactionId
 from p2pledger.sim import explain
+from p2pledger.sim.acceptance import AcceptedEvents
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.application import Put
 from p2pledger.sim.checker import InvariantBroken, Observer
@@ -42,6 +43,8 @@ from p2pledger.sim.faults import Chance, Faults
 from p2pledger.sim.health_notation import HealthNotation
 from p2pledger.sim.history import History, Request
 from p2pledger.sim.instances import Divergences, fresh_copy
+from p2pledger.sim.large_batches import LargeBatches
+from p2pledger.sim.leader_rule import nodes_leader_rule
 from p2pledger.sim.network import Network
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.notation import Notation, code_name
@@ -117,7 +120,10 @@ class World:
             list(nodes),
             {*self.adversaries, *self.amnesiacs},
             dict(list(nodes.items())[self.n :]),
+            leader_rule=nodes_leader_rule,
         )
+        self.large_batches = LargeBatches()
+        self.accepted = AcceptedEvents(self.observer.validity)
         if runs_health(self.workload, self.rules):
             self.observer.watch_health()
             if type(self.history.notation) is Notation:

@@ -78,7 +78,7 @@ SITUATIONS = [
     "one-way partition",
     "partition",
     # every liar had something to lie about
-    *(f"lie of {name}" for name in BY_NAME if name != "Silent"),
+    *(f"lie of {name}" for name in BY_NAME if name not in ("Silent", "Fabricator")),  # test_lies.py has the last
 ]
 """Each must be reached at least TIMES_MIN times by all chunks together."""
 

@@ -15,7 +15,7 @@ GUIDE, PLANTED_BUGS, DEPLOYED = re.split(
 BLOCK = re.compile(r"(?:Save this as\s`([\w.]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 
 
-def follow(text: str, folder: Path) -> list[int]:
+def follow(text: str, folder: Path, start: Path | None = None) -> list[int]:
     """Type the blocks into one shell, check the output that the guide shows, and return each block's exit status."""
     script, shown = [], []
     for name, language, content in BLOCK.findall(text):
@@ -32,7 +32,7 @@ def follow(text: str, folder: Path) -> list[int]:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     output = subprocess.run(
         ["bash", "-c", "\n".join(["exec 2>&1", *script])],
-        cwd=checkout,
+        cwd=start or checkout,
         env=environment | {"TMPDIR": str(folder)},
         capture_output=True,
         text=True,

@@ -52,7 +52,7 @@ def test_a_plain_run_has_every_built_in_workload() -> None:
     """The key-value store runs for every seed, so the replay commands of earlier releases mean what they did."""
     plans = [Kind().plans(seed) for seed in range(7)]
     assert [first for first, *_ in plans] == [draw(seed, 4) for seed in range(7)]
-    assert {"registers", *(plan.workload for _, *others in plans for plan in others)} == BUILT_IN.keys()
+    assert {plan.workload or "registers" for some in plans for plan in some} == BUILT_IN.keys()
     assert "edge-cases" not in {plan.workload for seed in range(7) for plan in Kind(rules=3).plans(seed)}
     assert len(Kind(workload="clinic").plans(0)) == len(Kind(profile="members").plans(0)) == 1
 

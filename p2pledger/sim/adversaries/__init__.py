@@ -2,6 +2,7 @@
 
 from p2pledger.sim.adversaries.base import Adversary, Rewriter
 from p2pledger.sim.adversaries.carriers import BadBatch, Junker, SyncPoisoner
+from p2pledger.sim.adversaries.fabricator import Fabricator
 from p2pledger.sim.adversaries.proposers import BadNewView, Censor, Deceiver, Equivocator, TimeTraveller, WrongRoot
 from p2pledger.sim.adversaries.voters import (
     FutureSpammer,
@@ -22,6 +23,7 @@ BY_NAME: dict[str, type[Adversary]] = {
         Censor,
         Deceiver,
         Equivocator,
+        Fabricator,
         FutureSpammer,
         Junker,
         LiarInViewChange,
@@ -45,6 +47,7 @@ __all__ = [
     "Censor",
     "Deceiver",
     "Equivocator",
+    "Fabricator",
     "FutureSpammer",
     "Junker",
     "LiarInViewChange",

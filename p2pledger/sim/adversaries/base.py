@@ -8,6 +8,7 @@ from p2pledger.chain.block import Header, unsettled_after
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare, Signed, statement
 from p2pledger.engine.messages import Agreement, Relay, parse_message
 from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash
 
 if TYPE_CHECKING:
@@ -43,9 +44,12 @@ class Adversary:
 
         By default, the validator's own messages are dropped when peers pass them back.
         """
-        message = parse_message(body)
-        if isinstance(message, Relay):
-            message = parse_message(message.body)
+        try:
+            message = parse_message(body)
+            if isinstance(message, Relay):
+                message = parse_message(message.body)
+        except InvalidInput:  # Another liar has sent it.
+            return None
         is_echo = isinstance(message, Agreement) and message.signed.message.author == self.node.validator
         return None if is_echo else self.node
 

@@ -11,6 +11,7 @@ from p2pledger.engine.messages import Agreement, parse_message
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BatchId, Millis, NodeId
 from p2pledger.sim.adversaries.base import Adversary, Rewriter
+from p2pledger.sim.message_names import describe_message
 
 if TYPE_CHECKING:
     from p2pledger.sim.node import SimNode
@@ -110,7 +111,7 @@ class BadNewView(Adversary):
         self._heard: dict[int, dict[bytes, SignedClaim]] = {}
 
     def hearer(self, source: int, body: bytes) -> "SimNode | None":
-        message = parse_message(body)
+        message = None if describe_message(body).kind == "MALFORMED" else parse_message(body)
         if isinstance(message, Agreement) and isinstance(said := message.signed.message, ViewChange):
             claim = SignedClaim(said.author, said.claim, message.signed.signature)
             self._heard.setdefault(said.view, {})[said.author] = claim

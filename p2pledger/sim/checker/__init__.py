@@ -7,7 +7,7 @@ The harness that runs the nodes, simulated or real, reports each event to an `Ob
 happens:
 
 - `Observer(genesis, chain, validators, liars)`, once. Node i has the key `validators[i]`. The nodes in `liars` are
-  Byzantine, and their actions are not checked.
+  Byzantine, and their actions are not checked. `leader_rule` says who the primary is, by default each in turn.
 - `started(node, headers, journal)` before a node starts, with its durable data; `crashed(node)` when it stops.
 - `overheard(source, target, body)` when a message is sent, even if it is then lost; `delivered(at_ms, source, target,
   body)` just before it is handled.
@@ -47,6 +47,8 @@ I-1 to I-10, with a dash, concern key shares and are defined in docs/records.md.
 - I13: after healing, each height takes at most f + 2 views, and idle traffic does not grow.
 - I17: a node keeps every block whole, or in an archive once its retention policy allows that. Thinning leaves every
   block and every epoch change provable.
+- I23: an honest node accepts no invalid message, certificate, batch or proposal (`validity` and `proposals`).
+- I24: an honest validator's votes agree with its earlier votes and with a NEW-VIEW of the view's primary.
 - P20: after a start, a node signs nothing new until q - 1 peers have replied.
 
 After `watch_health()`, the checker also reads what `flushing`, `served_log`, `vouched` and `listed` report:

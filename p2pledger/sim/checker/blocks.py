@@ -3,9 +3,10 @@
 They share no code with the node, so that a mistake in the node's parsers cannot hide a violation.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Any
+from typing import Any, TypeAlias
 
 from p2pledger.sim.checker.curve import holds_eightfold
 from p2pledger.sim.checker.encoding import (
@@ -34,6 +35,15 @@ class Seat:
     organisation: bytes
 
 
+LeaderRule: TypeAlias = Callable[[tuple[Seat, ...], int, int], bytes]
+"""Gives the key of the primary, from an epoch's validators, the epoch and the view."""
+
+
+def round_robin(seats: tuple[Seat, ...], epoch: int, view: int) -> bytes:
+    """Let the validators take turns, as docs/protocol.md says."""
+    return seats[(epoch + view) % len(seats)].key
+
+
 @dataclass(frozen=True, slots=True)
 class Founding:
     """The contents of a signed genesis."""
@@ -59,6 +69,7 @@ class Founding:
     """All parameters, in the order of their encoding."""
     members: tuple[tuple[bytes, bytes], ...] = ()
     """The account key and the organisation of each founding member."""
+    leader_rule: LeaderRule = round_robin
 
     @property
     def f(self) -> int:
@@ -69,8 +80,8 @@ class Founding:
         return quorum(len(self.seats))
 
     def primary(self, epoch: int, view: int) -> bytes:
-        """Return the key of a view's primary. The validators take turns."""
-        return self.seats[(epoch + view) % len(self.seats)].key
+        """Return the key of a view's primary."""
+        return self.leader_rule(self.seats, epoch, view)
 
 
 def read_founding(data: bytes) -> Founding:
@@ -144,7 +155,7 @@ def header_of(value: Any) -> Header:
         value, 15
     )
     unsettled, executed, effects, states = rest
-    if version not in (1, 2, 3, 4):
+    if type(version) is not int:  # A liar can sign any number, and honest nodes keep that as evidence.
         raise Unreadable(f"unknown header version {version!r:.20}")
     return Header(
         tagged_hash(b"p2pl/block/1", pack(value)),

@@ -7,9 +7,10 @@ turn's durable writes come before its messages.
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from p2pledger.sim.checker import lines, violations
-from p2pledger.sim.checker.blocks import Header, read_founding, read_transaction
+from p2pledger.sim.checker.blocks import Header, LeaderRule, read_founding, read_transaction, round_robin
 from p2pledger.sim.checker.consents import Listing
 from p2pledger.sim.checker.encoding import Unreadable
 from p2pledger.sim.checker.epochs import KnownEpochs
@@ -17,6 +18,7 @@ from p2pledger.sim.checker.health import HealthChecker
 from p2pledger.sim.checker.leases import Vouching
 from p2pledger.sim.checker.ledgers import Chain, CheckedNode, lost_votes
 from p2pledger.sim.checker.outcomes import Outcomes
+from p2pledger.sim.checker.proposals import Proposals
 from p2pledger.sim.checker.reader import (
     COMMIT,
     EVIDENCE_RECORD,
@@ -37,6 +39,7 @@ from p2pledger.sim.checker.reader import (
 from p2pledger.sim.checker.releases import Releases
 from p2pledger.sim.checker.retention import Policy, RetentionChecker, StoredBlock
 from p2pledger.sim.checker.signed_messages import SignedMessageChecker, named
+from p2pledger.sim.checker.validity import Validity, is_proposable
 from p2pledger.sim.checker.violations import InvariantBroken
 
 EVIDENCE_GRACE_MS = 1_000
@@ -45,6 +48,8 @@ journal.
 """
 MESSAGES_REMEMBERED = 20_000
 """The size of the cache of parsed messages."""
+REMEMBERED_BYTES_MAX = 64 * 1024
+"""Larger batches and sync replies are parsed again instead, because they could fill that cache with gigabytes."""
 
 
 class Observer:
@@ -57,12 +62,14 @@ class Observer:
         validators: Sequence[bytes],
         liars: Collection[int] = frozenset(),
         candidates: Mapping[bytes, bytes] | None = None,
+        *,
+        leader_rule: LeaderRule = round_robin,
     ) -> None:
         """Create a checker. `validators` holds each node's consensus key, and the nodes in `liars` are not checked.
 
         `candidates` maps the consensus keys that may become validators later to their node keys.
         """
-        self.founding = read_founding(genesis)
+        self.founding = replace(read_founding(genesis), leader_rule=leader_rule)
         keys = {seat.key: seat.node for seat in self.founding.seats} | dict(candidates or {})
         if chain != self.founding.chain:
             raise InvariantBroken(f"the chain id of this genesis is {self.founding.chain.hex()}, not {chain.hex()}")
@@ -79,6 +86,8 @@ class Observer:
         self._statements = SignedMessageChecker(self.terms, frozenset(validators[i] for i in liars))
         self._chain = Chain(self.terms, self._statements)
         self._outcomes = Outcomes(self.terms)
+        self.validity = Validity(self.terms, self._statements.is_signed)
+        self.proposals = Proposals(self.terms, self._chain, self._outcomes)
         self._nodes = {i: CheckedNode(i, key, keys[key]) for i, key in enumerate(validators) if i not in liars}
         self.releases = Releases(self.founding, validators, self.reached)
         """The checker for the validators' key shares."""
@@ -99,6 +108,7 @@ class Observer:
 
     def watch_health(self) -> None:
         """Check the health application's rules too. Call this before any node starts."""
+        self.proposals.has_contracts = True
         has_liars = len(self._nodes) < len(self._node_of)
         self.health = HealthChecker(self.terms, self._chain, self.reached, has_liars=has_liars)
 
@@ -222,7 +232,8 @@ class Observer:
     def _hear(self, body: bytes, heard: ParsedWireMessage) -> None:
         if len(self._bodies) >= MESSAGES_REMEMBERED:
             self._bodies.clear()
-        self._bodies[body] = heard
+        if heard.own is not None or len(body) <= REMEMBERED_BYTES_MAX:
+            self._bodies[body] = heard
         for header in heard.headers:
             self._statements.learn(header)
         for said in heard.statements:
@@ -268,6 +279,8 @@ class Observer:
         heard = self._bodies.get(body) or self._reader.read_message(body)
         if heard.kind == INQUIRY_ANSWER:
             self._is_answered(life, source, heard)
+        elif heard.origin is not None and source not in self._nodes:
+            return  # A liar may have forged the envelope, and the node then need not look inside.
         elif heard.own is not None and heard.own.author not in self._honest:
             self._note_conflicts(life, at_ms, heard, heard.own)
 
@@ -292,10 +305,12 @@ class Observer:
         if life.is_waiting or said.kind > COMMIT or (said.epoch, said.view) != life.view:
             return
         term = self.terms.known(said.epoch)
+        if all(seat.key != said.author for seat in term.seats):
+            return
         if not life.tip < said.height <= life.tip + term.window or not self._statements.is_signed(said):
             return
         if said.kind == PRE_PREPARE:
-            if said.author != term.primary(*life.view) or heard.headers[-1].chain != self.founding.chain:
+            if said.author != term.primary(*life.view) or not is_proposable(heard.headers[-1], term.chain, said.epoch):
                 return
         elif self._statements.votes_for(said) >= term.q:
             return
@@ -373,6 +388,12 @@ class Observer:
                 self._chain.check_certificate(self._reader.read_certificate(certificate), header)
         if blocks:
             self._chain.check_proven(life)
+
+    def certified(self, node: int, certificate: bytes) -> None:
+        """Check a certificate that a node has stored with a block that it already had."""
+        if node in self._nodes:
+            read = self._reader.read_certificate(certificate)
+            self._chain.check_certificate(read, self._chain.header(read.height))
 
     def _append(self, life: CheckedNode, header: Header) -> None:
         before = self._chain.headers[-1]
@@ -580,9 +601,10 @@ class Observer:
                     f"received, the first being {missing[0].hex()[:8]}"
                 )
             self._demand_evidence(life, at_ms)
+        self.proposals.check_roots()
         framed = sorted(what for author, what in self.culprits().items() if author in self._honest)
         if framed:
-            raise InvariantBroken(f"3, I4: an honest validator is convicted by its own signatures: {framed[0]}")
+            raise InvariantBroken(f"I24: an honest validator is convicted by its own signatures: {framed[0]}")
         if self._healed is not None:
             heights, views = (now - then for now, then in zip(self._reached(), self._healed, strict=True))
             if views > violations.views_bound(self.founding.f, heights):

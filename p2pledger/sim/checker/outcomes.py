@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from p2pledger.sim.checker.blocks import Header, Receipt, Transaction, read_batch, read_receipt
-from p2pledger.sim.checker.encoding import Unreadable, leaf, merkle_root, state_root, tagged_hash
+from p2pledger.sim.checker.encoding import Unreadable, leaf, merkle_root, state_root, tagged_hash, unpack
 from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.ledgers import Chain, CheckedNode
 from p2pledger.sim.checker.violations import InvariantBroken
@@ -59,6 +59,8 @@ class Outcomes:
         self._submitted: set[bytes] = set()
         self._bodies: dict[bytes, bytes] = {}
         self._ordered: set[bytes] = set()
+        self.batch_heights: dict[tuple[bytes, int], int] = {}
+        """The height at which each (origin, sequence number) was ordered."""
         self._used: dict[tuple[bytes, int], bool] = {}
         """The (sender, nonce) pairs that were executed. False means that the nonce may not have been consumed."""
         self._senders: dict[bytes, _Sender] = {key: _Sender(is_known=True) for key in founding.accounts}
@@ -197,6 +199,7 @@ class Outcomes:
             self._ordered.add(batch)
             try:
                 found += read_batch(body)
+                self.batch_heights.setdefault(unpack(body)[:2], header.height)
             except Unreadable as error:
                 raise InvariantBroken(f"5: block {header.height} contains a malformed batch: {error}") from error
         if merkle_root([leaf(each.id) for each in found]) != header.transaction_root:

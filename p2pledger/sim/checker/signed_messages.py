@@ -14,13 +14,13 @@ from p2pledger.sim.checker.violations import InvariantBroken
 
 _Key = tuple[bytes, tuple[int, int, int, int]]
 """(author, place)."""
-_NAMES = ("", "PRE-PREPARE", "PREPARE", "COMMIT", "VIEW-CHANGE", "NEW-VIEW")
+KIND_NAMES = ("", "PRE-PREPARE", "PREPARE", "COMMIT", "VIEW-CHANGE", "NEW-VIEW")
 
 
 def named(said: Statement) -> str:
     """Describe a statement for an error message: its kind, author, view and height."""
     where = f"view {said.view}" + (f" height {said.height}" if said.kind <= COMMIT else "")
-    return f"{_NAMES[said.kind]} of {said.author.hex()[:8]} for {where}"
+    return f"{KIND_NAMES[said.kind]} of {said.author.hex()[:8]} for {where}"
 
 
 class SignedMessageChecker:

@@ -5,7 +5,7 @@ simulation may crash it between any two. Messages travel as immutable objects. E
 only once, because the result is the same for every receiver.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias, assert_never
 
@@ -169,6 +169,8 @@ class Host:
         """The latest generation requested for each timer."""
         self.order: do.BuildProposal | None = None
         """A request to build a proposal, waiting until there is work."""
+        self.on_event: Callable[[on.Event], None] | None = None
+        """Sees each event from outside before the replica does."""
         self._around = environment
         self.settled = Height(0)
         """The height that another copy of this validator has reached (P25)."""
@@ -251,6 +253,8 @@ class Host:
 
     def turn(self, event: on.Event) -> None:
         """Pass an event to the replica, and perform the resulting effects."""
+        if self.on_event is not None:
+            self.on_event(event)
         effects = self.replica.handle(event)
         if effects:
             self.perform([], effects)

@@ -19,6 +19,7 @@ from p2pledger.sim import store_reports
 from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.consortium import Consortium
 from p2pledger.sim.history import History
+from p2pledger.sim.leader_rule import nodes_leader_rule
 
 
 class RunRecorder:
@@ -30,7 +31,9 @@ class RunRecorder:
         """
         founding = consortium.founding
         validators = [consortium.validator(i) for i in range(len(consortium.nodes))]
-        self.observer = Observer(encode(founding.signed), founding.chain, validators, unreliable)
+        self.observer = Observer(
+            encode(founding.signed), founding.chain, validators, unreliable, leader_rule=nodes_leader_rule
+        )
         if not founding.application:
             self.observer.watch_health()
         self.history = History()

@@ -671,7 +671,7 @@ def an_idle_world_talks_more_and_more(is_forged: bool) -> None:
         history.observer.quiet()
 
 
-@breaks("3, I4: an honest validator is convicted")
+@breaks("I24: an honest validator is convicted")
 def an_honest_validator_lowers_its_claim(is_forged: bool) -> None:
     history = History()
     header = history.header()
