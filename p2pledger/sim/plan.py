@@ -42,7 +42,9 @@ from p2pledger.sim.world import World
 AMNESIAC = "Amnesiac"
 """The name of a faulty node that runs honest code but loses its disk in every crash."""
 LIES = "lies"
-"""The profile with generated lies. The others leave out its adversary, so that their seeds keep their meaning."""
+"""The profile with generated lies."""
+DRAWN_LIARS = (*sorted(BY_NAME.keys() - {Fabricator.__name__}), AMNESIAC)
+"""The liars of the other profiles and of `fault_plans`. A further one would change what every seed means."""
 PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, members.PROFILE, LIES)
 _NEWEST = "newest"
 """How a scenario file says that it names no protocol version."""
@@ -429,7 +431,7 @@ def _clients(likely: _FaultDrawer) -> dict[str, Any]:
 
 
 def _liars(chance: random.Random, n: int, count: int) -> dict[int, str]:
-    names = [*sorted(BY_NAME.keys() - {Fabricator.__name__}), AMNESIAC, "Equivocator", "Deceiver"]
+    names = [*DRAWN_LIARS, "Equivocator", "Deceiver"]
     return {index: chance.choice(names) for index in chance.sample(range(n), count)}
 
 

@@ -16,9 +16,8 @@ from typing import TypeAlias
 from hypothesis import strategies as st
 
 from p2pledger.primitives.codec import Record
-from p2pledger.sim.adversaries import BY_NAME
 from p2pledger.sim.faults import AIMS, Faults
-from p2pledger.sim.plan import AMNESIAC, Plan
+from p2pledger.sim.plan import DRAWN_LIARS, Plan
 from p2pledger.sim.script import Action, Crash, Split, Submit, timed
 from p2pledger.sim.steps import Step
 
@@ -125,7 +124,7 @@ def fault_plans(
     The workload draws the operations, unless `operations` is a strategy for a transaction's operation or list of them.
     """
     most = (nodes - 1) // 3 if byzantine is None else min(byzantine, (nodes - 1) // 3)
-    names = st.sampled_from([*sorted(BY_NAME), AMNESIAC])
+    names = st.sampled_from(DRAWN_LIARS)
     liars = draw(st.builds(dict) | st.dictionaries(st.integers(0, nodes - 1), names, max_size=most))
     honest = [index for index in range(nodes) if index not in liars]
     seed = draw(st.integers(0, 2**32 - 1))

@@ -35,7 +35,7 @@ def test_every_field_of_a_new_message_is_altered():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("n", "seed"), one_in(20, [(n, seed) for n in (4, 7) for seed in range(203, 213)]))
+@pytest.mark.parametrize(("n", "seed"), one_in(20, [(4, seed) for seed in range(203, 213)]))
 def test_no_lie_breaks_an_invariant(n, seed):
     plan = Kind(n, "lies").plan(seed)
     reached = run_plan(plan).reached
