@@ -30,6 +30,8 @@ _ROUND_MS = 100
 """Each round has its own period, so that removing one does not move the others or their outages."""
 _DURATIONS_MS = (200, 1_000, 3_000)
 _ROUNDS, _ROUNDS_PER_OUTAGE = 60, 10
+_STEADY = Faults(delay_ms=(10, 10))
+"""What the faults shrink to. With random delays, removing one round would change the outcome of every later race."""
 _COVERED_STEPS = 30
 """From this many steps on, a run must pass the workload's check of coverage, and gets further rounds if it needs them.
 
@@ -129,7 +131,7 @@ def fault_plans(
     honest = [index for index in range(nodes) if index not in liars]
     seed = draw(st.integers(0, 2**32 - 1))
     steps, actions = _happenings(draw, nodes, honest, operations)
-    faults = draw(st.just(Faults(delay_ms=(10, 10))) | fault_sets())
+    faults = draw(st.just(_STEADY) | fault_sets())
     rounds = _ROUNDS if len(steps) >= _COVERED_STEPS else 0
     plan = Plan(seed, nodes, heights, rounds, faults, liars, script=timed(actions), steps=steps)
     window = draw(st.sampled_from([4, 1, 2, 8]))

@@ -96,7 +96,7 @@ def test_hypothesis_shrinks_faults_and_operations(operations):
     with pytest.raises(Failure) as caught:
         test()
     plan = caught.value.plan
-    assert (plan.faults, plan.liars) == (Faults(), {})
+    assert (plan.faults, plan.liars) == (Faults(delay_ms=(10, 10)), {})
     assert [type(action) for action in actions(plan)] == ([] if operations is None else [Submit])
     assert len(plan.steps) == (operations is None)
     assert caught.value.finding.operation.startswith("Count(units=4)")
