@@ -116,6 +116,19 @@ def test_a_service_that_cannot_start_leaves_the_charts_open_and_reaches_metric_a
 
 
 @with_pages
+def test_no_naming_change_reveals_a_hidden_visit_or_makes_an_operator(city):
+    declare = "naming", "add-server", f"{city.upstream}-new", "--record-numbers", city.record_numbers
+    city.keep(charts.plain("4713", born="1970-01-01"))
+    city.join("4713").run("consent", "restrict", "--actor=role:nurse", "--everything", "--yes")
+    city.run(*declare)
+    patients.add_hidden_visit(city)
+    refused = city.attempt(*declare)
+    assert (refused.status, [one["patient"] for one in refused.json]) == (2, [patients.PRIVATE])
+    city.run(*declare, "--same-record-ids")
+    assert "staff.operators" in city.attempt("naming", "retire", OPERATOR).stderr
+
+
+@with_pages
 def test_services_that_were_started_with_options_are_watched_too(tmp_path):
     with open_region(tmp_path, Plan(modes=["overlay"], has_pages=False)) as region:
         city = region.city

@@ -58,8 +58,13 @@ def show(connection: Connection) -> None:
     help="Known patients keep their identity if the server has their number in this system. "
     "Without it, those who look alike go to the review list.",
 )
+@click.option(
+    "--same-record-ids",
+    is_flag=True,
+    help="The server has no hidden record, visit or author under a new id. Needed if any patient has hidden one.",
+)
 @with_connection
-def add_server(connection: Connection, system: str, record_numbers: str | None) -> None:
+def add_server(connection: Connection, system: str, record_numbers: str | None, same_record_ids: bool) -> None:
     """Declare a further FHIR server, or one that has given its patients new ids.
 
     SYSTEM is its gateway's overlay.people, or else the server's base URL.
@@ -71,8 +76,33 @@ def add_server(connection: Connection, system: str, record_numbers: str | None) 
     """
     from p2pledger.custodian.people import naming_changes
 
+    if not same_record_ids:
+        _require_no_restrictions_by_id(connection)
     naming_changes.add_server(_tables(connection), system, record_numbers)
     say("the server is declared; start its gateway, and run 'p2pledger gateway enrol'")
+
+
+def _require_no_restrictions_by_id(connection: Connection) -> None:
+    """List the patients whose restrictions depend on FHIR ids, and raise InvalidInput if there are any."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.home_state import home_state
+    from p2pledger.custodian.people.directory import PatientDirectory
+    from p2pledger.custodian.people.record_ids import restricting_by_id
+    from p2pledger.custodian.restore_comparison import wait_for_fresh_state
+
+    home, wallet = connection.home(), connection.organisation()
+    if not home.state.is_dir():
+        raise InvalidInput("only a node's state lists the patients' restrictions; run this in your node's home")
+    connection.ask(wallet.account, lambda ledger: wait_for_fresh_state(ledger, home))
+    with home_state(home) as state:
+        pids = [*restricting_by_id(wallet.organisation, state, now_ms())]
+    if pids:
+        numbers = PatientDirectory(_tables(connection), wallet.custodian).references(pids)
+        connection.session.show_all([{"patient": numbers[one], "pid": one.hex()} for one in pids], ["patient", "pid"])
+        raise InvalidInput(
+            f"{counted(len(pids), 'patient has', 'patients have')} hidden a record, a visit or an author, which a new "
+            "id would show again. Keep those ids when you copy the listed charts, and then add --same-record-ids"
+        )
 
 
 @naming.command("rename-system")
@@ -192,6 +222,10 @@ def retire(connection: Connection, subject: str) -> None:
     """Free an account name for another person, who inherits no consent, block, device or log."""
     from p2pledger.custodian.people.naming_changes import retire_account
 
+    if subject.casefold() in map(str.casefold, connection.home().config.staff.operators):
+        raise InvalidInput(
+            "this name's next holder would be an operator; remove it from staff.operators, and restart the services"
+        )
     with _tables(connection).transaction() as rows:
         retire_account(rows, subject)
     say("whoever signs in under this name next is a new person")

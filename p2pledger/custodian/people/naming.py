@@ -156,8 +156,11 @@ def _with_patient_ids(rows: Rows, naming: Naming, name: str, request: CheckNamin
         _require_first_server(rows, naming, server.system)
     if request.upstream not in server.addresses:
         if server.addresses:
-            _require_same_patients(rows, request)
+            _require_same_patients(rows, request, 1)
         server = replace(server, addresses=(*server.addresses, request.upstream))
+    elif request.is_dry_run and index.has_system(server.system):
+        # A server can be renumbered in place. Only checks look for that: a gateway must start while it is down.
+        _require_same_patients(rows, request, SAMPLE_MAX)  # Fewer may be test patients who were deleted.
     return naming.with_server(server).with_service(replace(service, overlay_system=server.system))
 
 
@@ -171,12 +174,12 @@ def _require_first_server(rows: Rows, naming: Naming, system: str) -> None:
             )
 
 
-def _require_same_patients(rows: Rows, request: CheckNaming) -> None:
+def _require_same_patients(rows: Rows, request: CheckNaming, sample_min: int) -> None:
     """Refuse a server on which most of a sample of ids are missing or are other people's."""
     system = request.system.removesuffix("/")
     if not request.sample:
         known = (value for source, value in fhir_ids(rows) if source.removesuffix("/") == system)
-        if wanted := [*islice(known, SAMPLE_MAX)]:
+        if len(wanted := [*islice(known, SAMPLE_MAX)]) >= sample_min:
             raise _SampleNeeded(*wanted)
     wrong = sum(entry is None or _is_somebody_else(rows, system, entry) for _, entry in request.sample)
     if 2 * wrong > len(request.sample):

@@ -12,7 +12,7 @@ from p2pledger.custodian.service.staff_pushed import PushedStore, PushedUser
 from p2pledger.custodian.service.staff_scim import ScimUser
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vault.naming_wire import CheckNaming, SignIn
+from p2pledger.vault.naming_wire import CheckNaming, NamingReply, SignIn
 from tests.unit.custodian.test_enrolment_rows import CUSTODIAN, MRN, NATIONAL, SERVER
 from tests.unit.custodian.test_patient_directory import Registry
 
@@ -156,6 +156,18 @@ def test_the_fhir_servers_of_release_0_4_0_are_taken_from_its_table(tmp_path):
     systems = "https://third", SERVER, "https://moved", MRN
     refusals = [check_gateway(tables, "gateway", CheckNaming(SUB, one, one)).refusal for one in systems]
     assert ["overlay.people" in one for one in refusals] == [True, False, False, True]
+
+
+def test_a_server_that_was_renumbered_in_place_fails_the_check_but_does_not_stop_a_start(city):
+    def ask(**more):
+        return check_gateway(city.tables, "gateway", CheckNaming(SUB, SERVER, SERVER, **more))
+
+    for number in range(10):
+        assert ask() == ask(is_dry_run=True) == NamingReply()
+        city.see(f"p{number}", f"471{number}")
+    gone = tuple((name, None) for name in ask(is_dry_run=True).wanted)
+    assert "10 of 10 known patient ids" in ask(is_dry_run=True, sample=gone).refusal
+    assert ask() == NamingReply()
 
 
 def test_recorded_rows_of_format_1_keep_their_meaning(tmp_path):

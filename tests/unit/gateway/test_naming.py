@@ -79,7 +79,7 @@ async def test_an_objection_survives_a_move_of_the_server_with_or_without_its_id
             assert [await status(name, token) for name in ("ann", "ben")] == [403, 200]
         async with restarted(changed(place, "overlay", upstream=renumbered, people=old)) as refusal:
             assert "2 of 2 known patient ids" in refusal
-        await naming(hospital, "add-server", renumbered, "--record-numbers", MRN)
+        await naming(hospital, "add-server", renumbered, "--record-numbers", MRN, "--same-record-ids")
         async with restarted(changed(place, "overlay", upstream=renumbered)) as status:
             assert [await status(name, token) for name in ("ann", "ben")] == [200, 403]
         assert len(hospital.log("ann")) == 2 and renumbered in (await naming(hospital, "show")).stdout
