@@ -1,4 +1,4 @@
-"""Compare the custodian's database with the chain, to find the patients whom a restore has made it forget.
+"""Compare the custodian's database with the chain, to find the patients and renames that a restore has lost.
 
 A database counts as restored if a backup has marked it (`node/home/backup_mark.py`), if it is behind its revision file
 (`store/restores.py`), or if it lacks a patient whom this custodian has enrolled, because an enrolment is
@@ -15,6 +15,7 @@ import trio
 from p2pledger.client.fresh import Stale, fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.home_state import home_state, stored_height
+from p2pledger.custodian.people.account_marks import AccountMarks
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.service.enrolment_hold import HoldRows, MissingPatient, missing_rows
 from p2pledger.custodian.service.enrolment_rows import fhir_systems
@@ -26,6 +27,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import load_all
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.status import status_of
+from p2pledger.health.identity.credentials import Credential, credentials_of
 from p2pledger.health.identity.directory import Identity
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
@@ -137,12 +139,14 @@ class Comparison:
             candidates = self._patients() if is_restored or is_blank else ()
             missing = [one for one in candidates if self._is_missing(rows, one, systems)]
         merges = self._merges() if is_restored else {}
+        credentials = self._credentials() if is_restored or is_blank else []
         with self.tables.transaction() as rows:
             if (rows.backup_mark(), self._last(rows)) != (mark, last):
                 return  # Another process was faster, and a clerk may have acted on its result.
             # A blank database may be a deleted one or a new one. Either way, no restriction may be overlooked.
             kept = (one for one in missing if is_restored or self._has_restrictions(one.did))
             self._note_missing(rows, [one for one in kept if self._is_missing(rows, one, systems)])
+            AccountMarks(self.tables.keys).note_undone(rows, credentials)
             if is_restored:
                 for pid, direct in merges.items():
                     MergeRows(rows).adopt(pid, direct)
@@ -165,6 +169,10 @@ class Comparison:
 
     def _patients(self) -> Iterator[Identity]:
         return (one for one in identities_of(self.organisation, self.state) if one.kind == "patient")
+
+    def _credentials(self) -> list[Credential]:
+        staff = (one for one in identities_of(self.organisation, self.state) if one.kind != "patient")
+        return [held for one in staff for held in credentials_of(one.did, self.state)]
 
     def _unknown(self, rows: Rows, after: int) -> Iterator[Identity]:
         """Yield the patients whom the database lacks, of those who were registered after a height (0: all)."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from p2pledger.custodian.people.staff_records import (
     DEVICES,
+    OUTDATED,
     STAFF,
     Enrolled,
     StaffDevice,
@@ -148,7 +149,8 @@ class AccountRows:
         others = tuple(did for did in account.earlier_dids if all(did != one.did for one in enrolments))
         self._put(subject, Account(names, holders[0].ids, False, account.earlier_holders, others))
         for place, one in enumerate(enrolments):  # An account has one identity at the gateways.
-            self.rows.put(STAFF, {(self._former_name(subject) if place else subject).encode(): encode(one)})
+            name = self._former_name(subject) if place else subject
+            self.rows.put(STAFF, {name.encode(): encode(replace(one, emergency=OUTDATED))})
         if devices := tuple(replace(device, subject=subject) for one in holders for device in one.devices):
             self.rows.put(DEVICES, {subject.encode(): encode(devices)})
 

@@ -71,7 +71,7 @@ def _check_accounts(health: Checkup, naming: Naming, accounts: StaffAccounts) ->
     if doubts := sum(one.is_in_doubt for one in accounts.holders().values()):
         health.fail(
             f"{counted(doubts, 'staff account has', 'staff accounts have')} no access: the holder may have changed",
-            "see 'p2pledger naming accounts', and decide with 'naming confirm' or 'naming retire'",
+            "see 'p2pledger naming accounts', and decide with 'naming rename', 'naming confirm' or 'naming retire'",
         )
     claim = next((one.subject_claim for one in naming.sign_ins if one.subject_claim in _CHANGING_CLAIMS), None)
     if claim is not None and not any(one.keys for one in accounts.staff.ids.values()):

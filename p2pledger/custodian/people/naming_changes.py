@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import replace
 
 from p2pledger.client.plurals import counted
+from p2pledger.custodian.people.account_marks import UNDONE
 from p2pledger.custodian.people.account_rows import AccountRows, is_former
 from p2pledger.custodian.people.naming_record import FhirServer, Naming
 from p2pledger.custodian.people.staff_records import registered_subjects
@@ -63,7 +64,7 @@ def _recorded(rows: Rows) -> Naming:
 def rename_account(rows: Rows, old: str, new: str, *, may_join: bool) -> None:
     """Give a person another account name. With `may_join`, whoever has signed in under that name is the same person."""
     known = {*map(folded_subject, registered_subjects(rows))}
-    if folded_subject(old) not in known:
+    if folded_subject(old) not in known and not rows.has_any(UNDONE):  # A restore may have lost the whole account.
         raise InvalidInput(f"nobody has signed in under the old name; {_SEE_ACCOUNTS}")
     is_taken = folded_subject(new) in known - {folded_subject(old)}
     if is_taken and not may_join:
@@ -77,7 +78,7 @@ def rename_account(rows: Rows, old: str, new: str, *, may_join: bool) -> None:
 def retire_account(rows: Rows, subject: str) -> None:
     """Free an account name for somebody else."""
     account = AccountRows(rows).get(subject)
-    is_known = account.is_vacant or account.ids.keys
+    is_known = account.is_vacant or account.ids.keys or rows.has_any(UNDONE)
     if not is_known and folded_subject(subject) not in map(folded_subject, registered_subjects(rows)):
         raise InvalidInput(f"nobody has signed in under this name; {_SEE_ACCOUNTS}")
     _move(rows, {subject: None})

@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import partial
 
-from p2pledger.custodian.people.account_rows import AccountRows
+from p2pledger.custodian.people.account_marks import AccountMarks
+from p2pledger.custodian.people.account_rows import Account, AccountRows
 from p2pledger.custodian.people.staff_records import registered_subjects
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_details import Demographics
@@ -27,10 +29,11 @@ class Holder(Enum):
     UNCLEAR = "IN DOUBT: the id or the name differs from that of the last holder"
     VACANT = "IN DOUBT: still listed after a rename"
     SECOND = "IN DOUBT: another account has the same id"
+    UNDONE = "IN DOUBT: a restore has undone its rename or retirement"
 
     @property
     def is_in_doubt(self) -> bool:
-        return self in (Holder.UNCLEAR, Holder.VACANT, Holder.SECOND)
+        return self in (Holder.UNCLEAR, Holder.VACANT, Holder.SECOND, Holder.UNDONE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,21 +47,30 @@ class StaffAccounts:
     def employee(self, subject: str) -> ListedPerson | None:
         """Return the contract of somebody who signs in, or None if there is none or it is in doubt who they are."""
         contract = self.staff.employee(subject, self.now_ms)
-        names = None if contract is None else self._original_names(subject)
-        return None if contract is None or names is None else replace(contract, original_names=names)
+        account = None if contract is None else self._account(subject)
+        return None if contract is None or account is None else self._with_holder(contract, subject, account)
 
-    def _original_names(self, subject: str) -> tuple[str, ...] | None:
+    @property
+    def _marks(self) -> AccountMarks:
+        return AccountMarks(self.tables.keys)
+
+    def _with_holder(self, contract: ListedPerson, subject: str, account: Account) -> ListedPerson:
+        mark = partial(self._marks.commitment, self._marks.of(subject, account)) if account.original_names else None
+        return replace(contract, original_names=account.names(subject), mark=mark)
+
+    def _account(self, subject: str) -> Account | None:
         ids = self.staff.ids_of(subject)
         with self.tables.reading() as rows:
-            holder, account = self._holder(AccountRows(rows), subject), AccountRows(rows).get(subject)
+            holder = self._holders(accounts := AccountRows(rows), [subject])[subject]
+            account = accounts.get(subject)
         if holder is not Holder.SAME:
             return None if holder.is_in_doubt else self._follow(subject)
         if account.ids.updated(ids) != account.ids:
             with suppress(StoreError):  # `settle` catches up, so this need not stop anybody's work.
                 return self._follow(subject)
-        return account.names(subject)
+        return account
 
-    def _follow(self, subject: str) -> tuple[str, ...] | None:
+    def _follow(self, subject: str) -> Account | None:
         with self.tables.transaction() as rows:
             accounts, ids = AccountRows(rows), self.staff.ids_of(subject)
             if (holder := self._holder(accounts, subject)).is_in_doubt:
@@ -68,7 +80,7 @@ class StaffAccounts:
             elif holder is Holder.NEW and not accounts.get(subject).is_vacant:
                 accounts.move({subject: None})
             accounts.confirm(subject, ids)
-            return accounts.get(subject).names(subject)
+            return None if self._marks.undone(accounts, [subject]) else accounts.get(subject)
 
     def settle(self) -> dict[str, ListedPerson | None]:
         """Follow the list's renames, and return the contract of each registered account whose holder is certain.
@@ -86,11 +98,10 @@ class StaffAccounts:
                     accounts.confirm(subject, self.staff.ids_of(subject))
         with self.tables.reading() as rows:
             accounts, subjects = AccountRows(rows), (GATEWAY, *registered_subjects(rows))
-            accounts.read_ahead(subjects)
-            certain = (one for one in subjects if self._holder(accounts, one) is Holder.SAME)
+            certain = (one for one, holder in self._holders(accounts, subjects).items() if holder is Holder.SAME)
             contracts = {one: self.staff.employee(one, self.now_ms) for one in certain}
             return {
-                one: contract and replace(contract, original_names=accounts.get(one).names(one))
+                one: contract and self._with_holder(contract, one, accounts.get(one))
                 for one, contract in contracts.items()
             }
 
@@ -113,25 +124,33 @@ class StaffAccounts:
         with self.tables.reading() as rows:
             accounts, subjects = AccountRows(rows), registered_subjects(rows)
             others = sorted(self.staff.contracts.keys() - {*map(folded_subject, subjects)})
-            accounts.read_ahead([*subjects, *others])
-            doubts = {one: found for one in others if (found := self._holder(accounts, one)).is_in_doubt}
-            return {one: self._holder(accounts, one) for one in subjects} | doubts
+            doubts = {one: found for one, found in self._holders(accounts, others).items() if found.is_in_doubt}
+            return self._holders(accounts, subjects) | doubts
 
     def confirm(self, subjects: Sequence[str] | None) -> int:
         """Note that some unclear accounts, or all, have the same holders as before. Raises InvalidInput too."""
         with self.tables.transaction() as rows:
             accounts, named = AccountRows(rows), self.staff.contracts if subjects is None else subjects
-            unclear = [one for one in named if self._holder(accounts, one) in (Holder.UNCLEAR, Holder.NEW)]
+            holders = self._holders(accounts, [*named])
+            unclear = [one for one in named if holders[one] in (Holder.UNCLEAR, Holder.NEW, Holder.UNDONE)]
             unclear = [one for one in unclear if not accounts.get(one).is_vacant]
             if subjects is not None and len(unclear) < len(subjects):
                 raise InvalidInput("only a changed id or name can be confirmed; see 'p2pledger naming accounts'")
-            chosen = [one for one in unclear if subjects or self._holder(accounts, one) is Holder.UNCLEAR]
+            chosen = [one for one in unclear if subjects or holders[one] is Holder.UNCLEAR]
             for subject in chosen:
                 accounts.confirm(subject, self.staff.ids_of(subject))
+            self._marks.forget(rows, [one for one in chosen if holders[one] is Holder.UNDONE])
         return len(chosen)
 
     def _works(self, subject: str) -> bool:
         return subject != GATEWAY and self.staff.employee(subject, self.now_ms) is not None
+
+    def _holders(self, accounts: AccountRows, subjects: Sequence[str]) -> dict[str, Holder]:
+        """Return who has each account by the list, unless the chain knows of a change that the database has lost."""
+        accounts.read_ahead(subjects)
+        holders = {one: self._holder(accounts, one) for one in subjects}
+        unchanged = (one for one, holder in holders.items() if holder is Holder.SAME and self._works(one))
+        return holders | dict.fromkeys(self._marks.undone(accounts, unchanged), Holder.UNDONE)
 
     def _holder(self, accounts: AccountRows, subject: str) -> Holder:
         if not self._works(subject):

@@ -11,6 +11,8 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 STAFF, DEVICES = "staff", "devices"
 """Both tables are by subject, as the person's tokens spell it."""
 SHIFT_MS = 12 * 3600 * 1000
+OUTDATED = "\0"
+"""An emergency group that no staff list has."""
 
 
 class Enrolled(Record, frozen=True):
@@ -23,7 +25,7 @@ class Enrolled(Record, frozen=True):
     emergency: str | None = None
     """The person's break-the-glass group as recorded on the chain.
 
-    Like `role`, it is None before a credential is issued.
+    Like `role`, it is None before a credential is issued. It is `OUTDATED` if the credential must be issued again.
     """
 
     def matches_list(self, employee: ListedPerson) -> bool:

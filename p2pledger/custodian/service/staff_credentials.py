@@ -45,7 +45,8 @@ class StaffCredentials:
         """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`."""
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
         groups = self.groups(employee)
-        new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups)
+        mark = employee.mark(did) if employee.mark else None
+        new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups, licence_commit=mark)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
             try:
@@ -57,6 +58,7 @@ class StaffCredentials:
         elif (
             held.valid_to_ms - now_ms < RENEWED_MS < ends_ms - now_ms
             or held.groups != new.groups
+            or mark not in (None, held.licence_commit)
             or held.valid_to_ms > ends_ms
         ):
             await self.ledger().submit(CredentialRevoke(new.subject, new.role), new)

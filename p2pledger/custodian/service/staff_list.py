@@ -9,7 +9,7 @@ list unusable. `staff_file.py` decides what happens then.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import get_args
 
@@ -41,6 +41,8 @@ class ListedPerson:
     """The name that access logs show, if the list gives one."""
     original_names: tuple[str, ...] = field(default=(), compare=False)
     """The names from which the person's groups and keys are derived. `people/staff_accounts.py` adds them."""
+    mark: Callable[[bytes], bytes] | None = field(default=None, compare=False)
+    """If the account was renamed or reused, returns what a did's credential must carry (`people/account_marks.py`)."""
 
     def works_at(self, now_ms: int) -> bool:
         """Return whether the employment contract is in force at this time."""

@@ -3,6 +3,7 @@
 import pytest
 
 from p2pledger.custodian.people import naming_changes
+from p2pledger.custodian.people.account_marks import AccountMarks
 from p2pledger.custodian.people.account_rows import AccountRows
 from p2pledger.custodian.people.naming import NamingChanged, check_gateway, require_adt_systems, require_sign_in
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
@@ -10,6 +11,7 @@ from p2pledger.custodian.people.staff_records import Enrolled, enrolment_of
 from p2pledger.custodian.service.staff_file import read_staff_file
 from p2pledger.custodian.service.staff_pushed import PushedStore, PushedUser
 from p2pledger.custodian.service.staff_scim import ScimUser
+from p2pledger.health.identity.credentials import Credential
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.vault.naming_wire import CheckNaming, NamingReply, SignIn
@@ -96,7 +98,7 @@ def test_a_permanent_id_carries_a_person_to_another_name_and_frees_the_old_one(c
     city.lists("A@x,7,", "b,7,")
     assert city.signs_in("b") is None
     city.lists("b,7,", "A@x,8,")
-    assert city.accounts.settle()["b"].original_names == first and city.change(enrolment_of, "b") == enrolled
+    assert city.accounts.settle()["b"].original_names == first and city.change(enrolment_of, "b").did == enrolled.did
     assert city.signs_in("a@x") not in (None, first, ("a@x",))
 
 
@@ -177,3 +179,20 @@ def test_recorded_rows_of_format_1_keep_their_meaning(tmp_path):
     assert city.directory.find_by_name("Ott 1980-03-14")[0] == city.find("1") != []
     with pytest.raises(NamingChanged):
         require_sign_in(city.tables, "gateway", OID)
+
+
+@pytest.mark.parametrize("decision", ["rename", "confirm", "retire"])
+def test_a_recorded_mark_keeps_an_account_in_doubt_until_an_operator_decides(city, decision):
+    a_renamed_to_b = bytes.fromhex("4a5e4419f221e6cd6f547d21e625f462ffa76cd9d0b5cc391373d8f19992bcab")
+    held = [Credential(bytes(16), bytes(16), "nurse", one, 0, 1, ()) for one in (a_renamed_to_b, sha256(b"licence"))]
+    city.change(AccountMarks(city.tables.keys).note_undone, held)
+    city.lists("b,,", "c,,")
+    city.change(naming_changes.rename_account, "typo", "b", may_join=False)
+    assert (city.accounts.confirm(None), city.signs_in("B"), city.signs_in("c")) == (0, None, ("c",))
+    if decision == "rename":
+        city.change(naming_changes.rename_account, "a", "b", may_join=False)
+    elif decision == "retire":
+        city.change(naming_changes.retire_account, "b")
+    else:
+        city.accounts.confirm(["b"])
+    assert city.signs_in("b") == {"rename": ("a",), "confirm": ("typo",), "retire": ("b\x001",)}[decision]
