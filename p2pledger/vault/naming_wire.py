@@ -54,6 +54,8 @@ class KeyNames(Record, frozen=True, tag=341):
 
     issuer: str
     subject: str
+    is_in_doubt: bool = False
+    """Whether somebody else may have the account now."""
 
 
 NamingRequest: TypeAlias = CheckNaming | GetKeyNames

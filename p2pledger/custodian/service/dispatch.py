@@ -125,7 +125,7 @@ from p2pledger.vault.enrolment_wire import (
     WaitingReply,
 )
 from p2pledger.vault.judge_wire import DescribeCopy, GetChartNames, GetListedReader, JudgeRequest
-from p2pledger.vault.naming_wire import CheckNaming, KeyNames, NamingRequest
+from p2pledger.vault.naming_wire import CheckNaming, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
     CheckCard,
@@ -342,7 +342,7 @@ class CustodianDispatcher:
             recorded = await trio.to_thread.run_sync(require_sign_in, tables, service, request.sign_in)
         except NamingChanged as error:
             raise Rejected(Code.E_ROLE, str(error)) from error
-        return KeyNames(recorded.key_issuer, await self.staff.original_name(request.subject))
+        return await self.staff.key_names(recorded.key_issuer, request.subject)
 
     async def _handle_discovery(self, caller: Caller, request: DiscoveryRequest) -> Answer:
         match request:

@@ -37,6 +37,7 @@ from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.vault.judge_wire import ListedReader
+from p2pledger.vault.naming_wire import KeyNames
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
     GetStaffEntry,
@@ -302,11 +303,16 @@ class Staff:
         with self.tables.reading() as rows:
             return AccountRows(rows).get(subject)
 
-    async def original_name(self, subject: str) -> str:
-        """Return the name from which an account's keys are derived, even if it is no longer listed."""
+    async def key_names(self, issuer: str, subject: str) -> KeyNames:
+        """Return the names from which an account's keys are derived, even if it is no longer listed."""
+        now_ms = self.ledger().time.now_ms()
         with suppress(Rejected):
-            return (await self._employee(subject, self.ledger().time.now_ms())).original_names[0]
-        return (await trio.to_thread.run_sync(self._account, subject)).names(subject)[0]
+            return KeyNames(issuer, (await self._employee(subject, now_ms)).original_names[0])
+        is_in_doubt = True
+        with suppress(Unavailable):  # Only a doubt keeps out somebody whom the list has.
+            staff = await trio.to_thread.run_sync(self._reader.usable, self.path, self.tables, now_ms)
+            is_in_doubt = staff.employee(subject, now_ms) is not None
+        return KeyNames(issuer, (await trio.to_thread.run_sync(self._account, subject)).names(subject)[0], is_in_doubt)
 
     async def _require_own_keys(self, subject: str, did: bytes) -> None:
         """Refuse the keys of an account's earlier holder, which gateways of release 0.4.0 derive from its name."""

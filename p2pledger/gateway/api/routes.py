@@ -40,6 +40,7 @@ from p2pledger.gateway.hospital_rules import GatewayRules
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
+from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.requests import require, valid_id
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
@@ -221,7 +222,7 @@ class FhirApi:
             request.headers.get("authorization")
         )
         _require_scope(caller, kind, permission)
-        reader = None if caller.is_patient else await self._reader(caller)
+        caller, reader = (caller, None) if caller.is_patient else await self._identify(caller)
         if not caller.is_patient:
             caller = caller.within(
                 self.role_limits.for_reader(caller.subject, () if reader is None else reader.roles, now_ms)
@@ -279,17 +280,20 @@ class FhirApi:
         sent = f"{request.method} {request.scope['path']}{'?' if parameters else ''}{parameters}"
         return Trail(Origin(self.details, self.now_s, self.reads.urls.base, requestor), sent)
 
-    async def _reader(self, caller: Bearer) -> Reader | None:
-        """Return the caller's identity and roles on the chain.
+    async def _identify(self, caller: Bearer) -> tuple[Bearer, Reader | None]:
+        """Return the caller with their account's holder, and their identity and roles on the chain.
 
         A caller who is not on the staff list is refused later.
         """
+        directory = self.reads.directory
         try:
-            return (await self.reads.directory.member(caller)).reader
+            member = await directory.member(caller)
         except RequestError as failure:
             if failure.fault is not NOT_ENROLLED:
                 raise
-            return None
+            holder = await directory.staff.last_holder(caller) if isinstance(directory, MemberDirectory) else None
+            return replace(caller, holder=holder), None
+        return replace(caller, holder=member.names), member.reader
 
 
 def _named_chart(request: Request) -> str | None:

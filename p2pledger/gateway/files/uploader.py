@@ -34,7 +34,7 @@ def is_uploaded_by(binary: Mapping[str, Any], caller: Bearer) -> bool:
 
 
 def _mark(caller: Bearer) -> dict[str, str]:
-    return {"system": _SYSTEM, "code": sha256(ascii((caller.issuer, caller.subject)).encode()).hexdigest()[:32]}
+    return {"system": _SYSTEM, "code": sha256(ascii(caller.owner).encode()).hexdigest()[:32]}
 
 
 def _meta(binary: Mapping[str, Any]) -> dict[str, Any]:

@@ -127,7 +127,7 @@ def owner_of(query: RecordQuery) -> str:
         f"SmartScope(who={one.who!r}, type={one.type!r}, deeds={one.permissions!r}, conditions={one.conditions!r})"
         for one in caller.scopes.granted
     )
-    return json.dumps([caller.issuer, caller.subject, caller.patient, scopes])
+    return json.dumps([*caller.owner, caller.patient, scopes])
 
 
 def _for_purpose(query: RecordQuery, purpose: str | None) -> RecordQuery:

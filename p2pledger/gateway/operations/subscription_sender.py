@@ -84,7 +84,16 @@ class SubscriptionSender:
 
         Raise DENIED, NOT_ENROLLED or SUSPENDED if the subscriber may not see it.
         """
-        subscriber = Bearer(
+        subscriber = self._subscriber(subscription)
+        pid = Bytes16(
+            await authorised_pid(self._directory, RecordQuery(subscriber, None, self._now_ms), subscription.about)
+        )
+        if subscription.type == "Consent":
+            return await self._consents_hash(pid)
+        return str(await self._log_length(pid, int(subscription.told or "0")))
+
+    def _subscriber(self, subscription: Subscription) -> Bearer:
+        return Bearer(
             issuer=subscription.issuer,
             subject=subscription.subject,
             scopes=Scopes(()),
@@ -93,12 +102,20 @@ class SubscriptionSender:
             purpose=None,
             ends_s=self._now_s(),
         )
-        pid = Bytes16(
-            await authorised_pid(self._directory, RecordQuery(subscriber, None, self._now_ms), subscription.about)
-        )
-        if subscription.type == "Consent":
-            return await self._consents_hash(pid)
-        return str(await self._log_length(pid, int(subscription.told or "0")))
+
+    async def _follow_rename(self, subscription: Subscription) -> Subscription:
+        """Return a subscription under its owner's present account, so that a name's next holder does not keep it alive.
+
+        Raise NOT_ENROLLED if the owner has no account.
+        """
+        if subscription.is_patient:
+            return subscription
+        if (subject := await self._directory.staff.present_name(subscription.owner, subscription.subject)) is None:
+            raise RequestError(NOT_ENROLLED)
+        if subject != subscription.subject:
+            subscription = replace(subscription, subject=subject, holder=subscription.owner)
+            await self.subscriptions.change(subscription)
+        return subscription
 
     async def _log_length(self, pid: Bytes16, known: int) -> int:
         """Return the length of a patient's log at the last checkpoint, which is what a search for AuditEvents finds."""
@@ -120,6 +137,7 @@ class SubscriptionSender:
 
     async def _notify(self, subscription: Subscription) -> None:
         try:
+            subscription = await self._follow_rename(subscription)
             state = await self.current_state(subscription)
         except RequestError as failure:
             if failure.fault not in (DENIED, NOT_ENROLLED, SUSPENDED):

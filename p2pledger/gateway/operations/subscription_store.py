@@ -52,11 +52,16 @@ class Subscription(msgspec.Struct, frozen=True):
     next_ms: int = 0
     """The earliest time for the next attempt."""
     is_over: bool = False
+    holder: tuple[str, str] | None = None
+    """As in `Bearer`. Release 0.4.0 stored none, but nobody could be renamed then."""
+
+    @property
+    def owner(self) -> tuple[str, str]:
+        return self.holder or (self.issuer, self.subject)
 
     def belongs_to_caller(self, query: RecordQuery) -> bool:
         """Return whether the caller is the subscriber, and has a token that covers this patient."""
-        caller = query.caller
-        return (caller.issuer, caller.subject) == (self.issuer, self.subject) and query.is_about(self.about)
+        return query.caller.owner == self.owner and query.is_about(self.about)
 
     def resource(self) -> dict[str, Any]:
         """Return the subscription as a FHIR resource."""
@@ -113,7 +118,7 @@ class SubscriptionStore:
     def _add(self, one: Subscription) -> None:
         with self.store.transaction() as rows:
             known = [_decoded(data) for _, data in rows.all(_TABLE)]
-            same = [other for other in known if (other.issuer, other.subject) == (one.issuer, one.subject)]
+            same = [other for other in known if other.owner == one.owner]
             if len(known) >= SUBSCRIPTIONS_MAX or len(same) >= PER_SUBSCRIBER_MAX:
                 raise RequestError(_TOO_MANY)
             rows.put(_TABLE, _row(one))

@@ -103,6 +103,7 @@ def _subscription(query: RecordQuery, criteria: re.Match[str], endpoint: str, re
         type="Consent" if criteria[1] == "Consent" else "AuditEvent",
         endpoint=endpoint,
         reason=reason,
+        holder=caller.holder,
     )
 
 

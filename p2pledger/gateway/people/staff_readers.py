@@ -72,6 +72,8 @@ class Practitioner:
     """The person's entry in the staff list, if the chain does not have it yet. `reader` already follows it."""
     is_over_quota: bool = False
     """Whether the chain has refused the person so often that it accepts only emergency requests."""
+    names: tuple[str, str] | None = None
+    """The issuer and the account name from which the keys are derived."""
 
     @property
     def is_waiting(self) -> bool:
@@ -87,6 +89,7 @@ class _Listing:
     until_ms: int
     """Until when this counts if the list cannot be consulted."""
     queued: QueuedReader | None = None
+    names: tuple[str, str] | None = None
 
 
 class StaffReaders:
@@ -124,7 +127,7 @@ class StaffReaders:
         if isinstance(reader, Code):
             raise RequestError(SUSPENDED if reader is Code.E_SUSPENDED else NO_CREDENTIAL)
         queued = None if expected is state else listing.queued
-        return Practitioner(keys, reader, queued, quotas.is_used_up(keys.account, now_ms, state))
+        return Practitioner(keys, reader, queued, quotas.is_used_up(keys.account, now_ms, state), listing.names)
 
     async def is_waiting(self, caller: Bearer) -> bool:
         """Return whether the chain still lacks a listed person's entry, after another attempt to send it."""
@@ -151,7 +154,7 @@ class StaffReaders:
         if listing.role not in found.roles or any(one.handle not in found.groups for one in wanted):
             raise RequestError(NO_CREDENTIAL if listing.queued is None else NO_LEDGER)
         reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass)
-        return Practitioner(listing.keys, reader)
+        return Practitioner(listing.keys, reader, names=listing.names)
 
     # The staff list
 
@@ -161,6 +164,22 @@ class StaffReaders:
             return issuer, subject
         found = await self._naming.key_names(subject, self._revision)
         return found.issuer, found.subject
+
+    async def last_holder(self, caller: Bearer) -> tuple[str, str]:
+        """Return `key_names` for a caller without access, or names that own nothing if it is unsure who they are."""
+        if self._naming is None:
+            return caller.issuer, caller.subject
+        with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
+            if not (found := await self._naming.key_names(caller.subject, self._revision)).is_in_doubt:
+                return found.issuer, found.subject
+        return "", caller.subject
+
+    async def present_name(self, names: tuple[str, str], last_name: str) -> str | None:
+        """Return the account of the person with these `key_names`, or None if they have none."""
+        await self._revisions.get(None, self._ledger.time.now_ms(), self._ask_revision)
+        if await self.key_names(names[0], last_name) == names:
+            return last_name
+        return await self._custodian.staff_subject(self._staff_keys.of(*names).account)
 
     async def _ask_revision(self) -> tuple[int, bytes]:
         """Return when to ask again, and the staff list's revision: the last known one if the service does not say."""
@@ -192,7 +211,8 @@ class StaffReaders:
                     return
                 queued = QueuedReader(keys.organisation, keys.did, keys.account, listed) if listed.is_pending else None
                 if self._naming is None or self._staff_keys.of(*await self.key_names("", subject)).did == keys.did:
-                    new = _Listing(keys, listed.role, min(last.until_ms, listed.until_ms or FOREVER_MS), queued)
+                    until_ms = min(last.until_ms, listed.until_ms or FOREVER_MS)
+                    new = replace(last, role=listed.role, until_ms=until_ms, queued=queued)
         if self._last_listings.get(subject) is last:
             del self._last_listings[subject]
             self._last_listings.update({} if new is None else {subject: new})
@@ -229,7 +249,7 @@ class StaffReaders:
             if error.code in (Code.E_ROLE, Code.E_SUSPENDED):
                 raise RequestError(NOT_ENROLLED if error.code is Code.E_ROLE else SUSPENDED) from error
             raise
-        self._last_listings[caller.subject] = listing
+        self._last_listings[caller.subject] = listing = replace(listing, names=names)
         return listing
 
     async def _in_line(self, keys: PersonKeys, listed: ListedReader, enrol: "_Enrol") -> _Listing:

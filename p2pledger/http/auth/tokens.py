@@ -53,6 +53,13 @@ class Bearer:
     """When the person signed in with a second factor, if the token says so."""
     application: str | None = None
     """The OAuth client that the token was issued to, if the token names it."""
+    holder: tuple[str, str] | None = None
+    """For staff, once the list has been asked: the issuer and the account name that the person had first."""
+
+    @property
+    def owner(self) -> tuple[str, str]:
+        """The names under which this caller owns subscriptions, exports and uploads. A rename does not change them."""
+        return self.holder or (self.issuer, self.subject)
 
     def within(self, role_limits: RoleLimits) -> "Bearer":
         """Return this caller, restricted to the limits of a role or program."""

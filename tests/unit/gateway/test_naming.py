@@ -18,9 +18,12 @@ from p2pledger.gateway.wiring import open_gateway
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.gateway.enrolling import MRN, hospital_in, peer_activity, person
-from tests.unit.gateway.place import AUDIENCE, observation
+from tests.unit.gateway.place import AUDIENCE, ids, observation
+from tests.unit.gateway.test_restored_patients import Restorable
+from tests.unit.gateway.test_subscription_store import Subscriber, subscribe
 
 pytestmark = pytest.mark.slow
+ROLES = "auditor", "physician"
 
 
 def changed(place, section, **values):
@@ -145,3 +148,84 @@ async def test_a_renamed_doctor_stays_blocked_and_the_next_holder_of_the_name_is
             release_0_4_0.setattr(place.running.directory.staff, "_naming", None)
             assert (await statuses("dr-rossi"), await statuses("dr-weber")) == ([403, 200], [403, 403])
         assert await statuses("dr-rossi") == [403, 200] and did_of(place, "dr-rossi") == did
+
+
+def later(place):
+    place.chain.now_ms += 61_000
+    place.chain.tick()
+
+
+async def test_subscriptions_exports_and_uploads_belong_to_the_person_and_not_to_the_name(tmp_path, monkeypatch):
+    async with hospital_in(tmp_path, monkeypatch) as hospital, (subscriber := Subscriber()).listens(hospital.place):
+        place = hospital.place
+
+        def lists(**numbers):
+            rows = [f"{role}-{name},{role},,{role}{number}" for name, number in numbers.items() for role in ROLES]
+            (place.folder / "staff.csv").write_text("\n".join(["subject,role,until,permanent id", *rows]) + "\n")
+            later(place)
+
+        async def owned(name):
+            doctor = place.token(f"physician-{name}", "user/*.cruds")
+            content = [{"attachment": {"url": f"Binary/{upload}"}}]
+            letter = {"resourceType": "DocumentReference", "subject": {"reference": "Patient/ann"}, "content": content}
+            return [
+                bool(ids(await place.get("Subscription", f"auditor-{name}"))),
+                (await place.http.get(job, headers=doctor)).is_success,
+                (await place.http.post(f"{place.url}/DocumentReference", headers=doctor, json=letter)).is_success,
+            ]
+
+        place.patient("ann", observation("a"))
+        lists(old=1, gone=3)
+        for who in ("auditor-old", "auditor-gone"):
+            assert (await subscribe(place, who, "Consent")).status_code == 201
+        doctor = place.token("physician-old", "user/*.cruds")
+        started = await place.http.get(f"{place.url}/Patient/ann/$export", headers=doctor | {"Prefer": "respond-async"})
+        sent = await place.http.post(f"{place.url}/Binary", headers=doctor | {"Content-Type": "a/b"}, content=b"x")
+        job, upload = started.headers["content-location"], sent.json()["id"]
+        while (await place.http.get(job, headers=doctor)).status_code == 202:
+            await trio.sleep(0.05)
+
+        lists(old=2)  # The holder is in doubt.
+        assert await owned("old") == [False] * 3
+        for role in ROLES:
+            await naming(hospital, "rename", f"{role}-old", f"{role}-new")
+        await naming(hospital, "retire", "auditor-gone")
+        lists(new=1, old=2, gone=4)
+        assert (await owned("old"), await owned("new")) == ([False] * 3, [True] * 3)
+        place.consent("ann")
+        await place.running.subscription_sender.notify_once()
+        kept = await place.running.subscription_sender.subscriptions.all()
+        assert (subscriber.heard, [one.subject for one in kept if not one.is_over]) == ([b""], ["auditor-new"])
+
+
+@pytest.mark.parametrize("is_in_backup", [True, False])
+async def test_a_restore_neither_frees_a_renamed_doctor_nor_gives_his_past_away(tmp_path, monkeypatch, is_in_backup):
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        place, city = hospital.place, Restorable(hospital, tmp_path)
+
+        async def statuses(*people):
+            later(place)
+            paths = [f"Observation?patient={name}" for name in ("ann", "ben")]
+            return [[(await place.get(path, who)).status_code for path in paths] for who in people]
+
+        async def rename():
+            await naming(hospital, "rename", "dr-weber", "dr-rossi")
+            await naming(hospital, "retire", "dr-weber")
+            place.staff("dr-weber,physician,", "dr-rossi,physician,", "dr-new,physician,")
+            assert await statuses("dr-rossi", "dr-weber") == [[403, 200], [200, 200]]
+            return did_of(place, "dr-rossi"), did_of(place, "dr-weber")
+
+        (place.home.layout.root / "staff.csv").symlink_to(place.folder / "staff.csv")
+        ann, _ = place.patient("ann", observation("a")), place.patient("ben", observation("b"))
+        city.back_up()
+        await statuses("dr-weber")
+        place.submit(ann, ReaderBlock(bytes(16), ann.did, "patient", "person", did_of(place, "dr-weber"), 2**50))
+        if is_in_backup:
+            city.back_up()
+        dids = await rename()
+        city.restore(), city.compare()
+        assert await statuses("dr-rossi", "dr-weber", "dr-new") == [[403, 403], [403, 403], [200, 200]]
+        assert "2 staff accounts" in (await check_people(place.home, None, place.chain.now_ms)).findings[0].reason
+        assert await rename() == dids
+        city.back_up(), city.restore(), city.compare()
+        assert await statuses("dr-rossi", "dr-weber") == [[403, 200], [200, 200]]
