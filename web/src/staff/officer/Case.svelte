@@ -1,6 +1,8 @@
 <!-- The facts of one access. `which` is its number in the patient's log, or an emergency's access id.
-  `further` has the other accesses of an emergency opening, whose records are counted and listed too. -->
+  `further` has the other accesses of an emergency opening, whose records are counted and listed too.
+  `children` replace the stored reason. They wait for the facts, so that no reason is judged without its patient. -->
 <script lang="ts">
+  import { type Snippet } from 'svelte'
   import { language, shown, words } from '../../words'
   import { recordLinesOf, totalOf } from '../openings'
   import { ask } from '../server'
@@ -9,7 +11,7 @@
   import Pager from './Pager.svelte'
   import { told } from '../words'
 
-  const { account, pid, which, further = [], omitsReason = false }: { account: string; pid: string; which: number | string; further?: string[]; omitsReason?: boolean } = $props()
+  const { account, pid, which, further = [], children }: { account: string; pid: string; which: number | string; further?: string[]; children?: Snippet } = $props()
   const PAGE = 50
   let start = $state(0)
 
@@ -26,6 +28,7 @@
   {:then cases}
     {@const { row, patientName, birthDate, reason, verdict, findings, reviewer } = cases[0]!}
     {@const records = recordLinesOf(cases, (one) => `${shown.moment(one.timeMs)} · ${recordsOf(one)}`)}
+    {@render children?.()}
     <dl class="facts">
       <dt>{told.fields.patient}</dt><dd><strong>{patientOf(row.patient, patientName, birthDate)}</strong></dd>
       <dt>{told.fields.reader}</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
@@ -33,7 +36,7 @@
       <dt>{told.fields.purpose}</dt><dd>{row.purpose}</dd>
       <dt>{told.fields.outcome}</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{told.log.outcomes[row.outcome]}</span> {row.outcome === 'emergency' ? '' : row.why}</dd>
       <dt>{told.fields.records}</dt><dd>{recordsOf(totalOf(cases.map((one) => one.row)))}</dd>
-      {#if reason !== null && !omitsReason}<dt>{told.fields.reason}</dt><dd><q>{reason}</q></dd>{/if}
+      {#if reason !== null && !children}<dt>{told.fields.reason}</dt><dd><q>{reason}</q></dd>{/if}
       {#if verdict}
         <dt>{told.fields.review}</dt><dd><span class="badge {VERDICT_TONES[verdict]}">{VERDICTS[verdict]}</span> {#if findings}<q>{findings}</q> ({reviewer}){/if}</dd>
       {/if}
@@ -46,6 +49,7 @@
       </details>
     {/if}
   {:catch error}
+    {@render children?.()}
     <Failure {error} />
   {/await}
 </div>

@@ -32,8 +32,9 @@
       <div class="grid">
         <div>
           {#if account}
-            <KeptReason {account} reviews={all} />
-            <Case {account} pid={hex(one.pid)} which={hex(one.access)} further={all.slice(1).map(({ access }) => hex(access))} omitsReason />
+            <Case {account} pid={hex(one.pid)} which={hex(one.access)} further={all.slice(1).map(({ access }) => hex(access))}>
+              <KeptReason {account} reviews={all} />
+            </Case>
           {:else}
             <p>{told.reviews.access(records)} <code>{hex(one.pid)}</code>.</p>
             {#each reasonsOf(all) as commitment (hex(commitment))}<Reason {commitment} />{/each}
