@@ -156,6 +156,7 @@ MAY_BE_OLD = {
     "custodian/erasure.py:erased_parts": CHECKED,
     "custodian/ingest/commit.py:patient_of": CHECKED,
     "custodian/ingest/deposits.py:_acknowledged": HARMLESS,
+    "judge/sampling.py:differing_rows": CHECKED,
     "medicines/client.py:take_over_operations": HARMLESS,
     "records/lost_labels.py:batch": CHECKED,
     "records/lost_labels.py:version": CHECKED,
