@@ -112,7 +112,7 @@ class RemoteGatewayReader:
     """Our own server, which knows our patients' identifiers."""
     file_space: FileSpace = field(default_factory=FileSpace)
     locator: Locator = field(default_factory=Locator)
-    _denied: TTLCache[tuple[bytes, str, bytes], bool] = field(init=False)
+    _denied: TTLCache[tuple[bytes, str, bytes, str | None], bool] = field(init=False)
     """The denials that were logged, by reader, purpose and pid."""
 
     def __post_init__(self) -> None:
@@ -307,7 +307,7 @@ class RemoteGatewayReader:
             await self.timing.wait()
             return None
         offered = await search.exchange.offer(request)
-        if not offered.should_allow and search.part.ranking is not None and self._is_logged(search):
+        if not offered.should_allow and self._is_logged(search):
             await self.timing.wait()
             return None
         began = trio.current_time()
@@ -318,7 +318,7 @@ class RemoteGatewayReader:
 
     def _is_logged(self, search: _Search) -> bool:
         """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""
-        key = (search.request.reader, search.request.purpose, search.request.pid)
+        key = (search.request.reader, search.request.purpose, search.request.pid, search.query.reason)
         if key in self._denied:
             return True
         self._denied[key] = True

@@ -28,8 +28,9 @@ async def door(place: Place) -> AsyncIterator[NextDoor]:
 
 
 async def test_staff_of_another_member_see_what_a_consent_to_that_member_shows(place: Place, door: NextDoor) -> None:
-    """Its requests are lines in the patient's log, with the name of that hospital; denied ones, too."""
-    assert (await door.get("Observation?patient=ann")).status_code == 403
+    """Its requests are lines in the patient's log, with the name of that hospital; equal refusals are one line."""
+    for kind in ("Observation", "Observation", "Condition"):
+        assert (await door.get(f"{kind}?patient=ann")).status_code == 403
     place.consent("ann", to=place.homes[1])
     answer = await door.get("Observation?patient=ann")
     assert (ids(answer), answer.json()["total"]) == (["pulse", "weight"], 2)
