@@ -84,9 +84,11 @@ class StateCopy:
                         await self._sync_others(is_fed=False)
                 self._last_sync = self._syncs_begun
 
-    def view(self) -> CopiedState | None:
-        """Return the copied state, or None if it must not be used."""
-        return None if self._file is None or self.age_ms is None else CopiedState(self._file)
+    def view(self, earlier: CopiedState | None = None) -> CopiedState | None:
+        """Return the copied state, or None if it must not be used. `earlier` is reused if its rows are unchanged."""
+        if self._file is None or self.age_ms is None:
+            return None
+        return earlier if earlier is not None and earlier.is_current else CopiedState(self._file)
 
     @property
     def age_ms(self) -> int | None:

@@ -24,6 +24,10 @@ class ExpiringCache(Generic[K, V]):
         until_ms, value = self._values.get(key, (0, None))
         if until_ms > now_ms and value is not None:
             return value
+        return await self.renew(key, ask)
+
+    async def renew(self, key: K, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
+        """Replace a value, even if it has not expired."""
         until_ms, found = await self._flights.run(key, ask)
         self._values[key] = until_ms, found
         return found

@@ -53,7 +53,7 @@ _REST_FACTOR = 10
 """After a long pass over a changed list, wait this many times as long, to spare the custodian service."""
 _QUEUE_WAIT_S = 1.5
 """How long a registered reader waits behind other people's enrolments. They may need to break the glass."""
-_LISTED_MS, _STAFF_MAX = 60_000, 100_000
+_LISTED_MS, _STAFF_MAX, _VIEWS_MAX = 60_000, 100_000, 1_024
 _REVISION_MS, _RETRY_MS, _REVISION_TIMEOUT_S = 2_000, 5_000, 1.0
 """How soon to ask again whether the staff list has changed, after a reply and after none, and how long to wait."""
 _SIGNED_FOR_MS = 23 * 3_600_000
@@ -110,6 +110,7 @@ class StaffReaders:
         self._listings = ExpiringCache[tuple[str, bytes], _Listing]()
         self._last_listings = LRUCache[str, _Listing](_STAFF_MAX)
         self._revisions, self._revision, self._is_service_down = ExpiringCache[None, bytes](), b"", False
+        self._views = LRUCache[bytes, CopiedState](_VIEWS_MAX)
         self._enrolling, self._flights = trio.Semaphore(CHANGES_AT_ONCE), SingleFlight()
 
     async def member(self, caller: Bearer) -> Practitioner:
@@ -119,7 +120,7 @@ class StaffReaders:
         now_ms = self._ledger.time.now_ms()
         revision = await self._revisions.get(None, now_ms, self._ask_revision)
         listing = await self._listings.get((caller.subject, revision), now_ms, partial(self._listing, caller))
-        keys, state, now_ms = listing.keys, await self._state(CURRENT_S), self._ledger.time.now_ms()
+        keys, state, now_ms = listing.keys, await self._state_about(listing.keys.did), self._ledger.time.now_ms()
         if state is None:
             return await self._flights.run(caller.subject, partial(self._without_copy, listing))
         expected = with_queued(listing.queued, now_ms, state)
@@ -141,6 +142,16 @@ class StaffReaders:
             return None
         await self._copy.catch_up(max_age_s)
         return self._copy.view()
+
+    async def _state_about(self, did: bytes) -> CopiedState | None:
+        """Return the copied state. A reader's last view is reused while its rows hold, since it has decoded them."""
+        if self._copy is None:
+            return None
+        await self._copy.catch_up(CURRENT_S)
+        last = self._views.get(did)
+        if (state := self._copy.view(last)) is not None and state is not last:
+            self._views[did] = state
+        return state
 
     async def _without_copy(self, listing: _Listing) -> Practitioner:
         """Have the custodian service describe a reader, who must wait if the chain lacks their entry."""
@@ -194,7 +205,7 @@ class StaffReaders:
         applied = b""
         while True:
             await trio.sleep(_REVISION_MS / 1000)
-            if self._last_listings and (revision := (await self._ask_revision())[1]) != applied:
+            if self._last_listings and (revision := await self._revisions.renew(None, self._ask_revision)) != applied:
                 began_s = trio.current_time()
                 with suppress(P2PLedgerError, trio.TooSlowError):
                     for subject, last in list(self._last_listings.items()):

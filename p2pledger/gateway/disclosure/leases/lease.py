@@ -99,7 +99,8 @@ class Lease:
         if has_changed or now_s >= self.lookups.began_s + RECHECK_EVERY_S:
             self.lookups = Lookups()
         if self._judged is None or has_changed:
-            state = copy.view()
+            last = self.last_chart.judge.chain
+            state = copy.view(last.state if isinstance(last, CopiedChain) else None)
             assert state is not None, "a live copy can be used"
             self._judged = CopiedChain(copy, state)
         elif now_s < self.confirmed_s + self.trust_s:

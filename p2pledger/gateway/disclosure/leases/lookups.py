@@ -30,7 +30,7 @@ class LeaseLookups:
     _before_lease: TTLCache[object, Lookups] = field(
         default_factory=lambda: TTLCache(_OPENINGS_MAX, _OPENING_S, trio.current_time)
     )
-    """The merges that a visit's first request has looked up, for the lease that it is about to open."""
+    """What a visit's first request has looked up, for the lease that it is about to open."""
     _results: TTLCache[object, int] = field(
         default_factory=lambda: TTLCache(_OPENINGS_MAX, _OPENING_S, trio.current_time)
     )
@@ -40,12 +40,20 @@ class LeaseLookups:
         """Return the state that decides access to a patient."""
         directory, lease = self.leases.directory, await self._confirmed(visit)
         if lease is None or lease.request.pid != pid:
-            return await self._flights.run((visit.key, pid), partial(directory.chart, pid))
+            return await self._flights.run((visit.key, pid), partial(self._first_chart, visit, pid))
         kept, now_s = lease.lookups, trio.current_time()
         if kept.chart is None or now_s >= kept.chart_until_s or not await kept.chart.judge.chain.is_current():
             lease.last_chart = kept.chart = await self._flights.run((kept, pid), partial(directory.chart, pid))
             kept.chart_until_s = now_s + (lease.trust_s if _lacks_cards(kept.chart) else inf)
         return kept.chart.at_present()
+
+    async def _first_chart(self, visit: Visit, pid: bytes) -> Chart:
+        """Load a chart, and note it for the coming lease. It must not be older than the lookup of the merges."""
+        found = self._before_lease.get(visit.key)
+        chart = await self.leases.directory.chart(pid)
+        if found is not None and not _lacks_cards(chart):
+            found.chart = chart
+        return chart
 
     async def merged(self, visit: Visit) -> tuple[str, ...]:
         """Return the FHIR ids of the patient's other records."""
@@ -79,14 +87,13 @@ class LeaseLookups:
         return found.merged
 
     def _take_over(self, visit: Visit, lease: Lease) -> None:
-        """Copy into a new lease the first request's finding that the patient has no merges.
-
-        The chart is loaded again all the same, because it may be older than that finding.
-        """
+        """Copy into a new lease the first request's chart, and its finding that the patient has no merges."""
         found, kept = self._before_lease.pop(visit.key, None), lease.lookups
         if found is not None and not found.merged and not kept.enrolments and kept.chart is None:
             kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
             kept.links_found = found.links_found
+            if found.chart is not None and found.chart.held.pid == lease.request.pid and not found.chart.is_waiting:
+                kept.chart, kept.chart_until_s, kept.began_s = found.chart, inf, found.began_s
 
     async def _follow_links(self, lease: Lease, patient: str) -> tuple[str, ...]:
         kept, now_s = lease.lookups, trio.current_time()

@@ -46,14 +46,16 @@ def plan_leases(
 def _widened(
     chart: Chart, requester: Requester, request: AccessRequest, classes: Sequence[ClassHandles]
 ) -> AccessRequest:
-    for compartment, class_handle in classes:
-        wider = replace(
-            request,
-            compartments=tuple(sorted({*request.compartments, compartment})),
-            classes=tuple(sorted({*request.classes, class_handle})) if request.classes else (),
-        )
-        if len(wider.compartments) <= _COMPARTMENTS_MAX and may_lease(chart, requester, wider):
-            request = wider
+    """Add as many classes as may be leased. Most patients allow them all, which then takes one decision."""
+    wider = replace(
+        request,
+        compartments=tuple(sorted({*request.compartments, *(compartment for compartment, _ in classes)})),
+        classes=tuple(sorted({*request.classes, *(handle for _, handle in classes)})) if request.classes else (),
+    )
+    if len(wider.compartments) <= _COMPARTMENTS_MAX and may_lease(chart, requester, wider):
+        return wider
+    for one in classes if len(classes) > 1 else ():
+        request = _widened(chart, requester, request, [one])
     return request
 
 
