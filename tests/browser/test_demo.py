@@ -127,7 +127,9 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     expect(entry).to_contain_text("He mistyped the number.")
     can_use_anywhere(patient, "complain to your data protection authority")
     patient.go("Block this person")
-    patient.page.get_by_role("radio", name=name).check()
+    choice = patient.page.get_by_role("radio", name=name)
+    expect(choice).to_have_count(1)  # His browser and his key at the gateway are joined once their groups have loaded.
+    choice.check()
 
 
 def test_an_officer_finds_a_search_by_name_in_a_german_console(demo: Demo) -> None:
