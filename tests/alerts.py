@@ -55,6 +55,8 @@ FAULTS = {
     "VaultDown": Fault({'up{job="p2pledger-vault"}': (1, 0)}),
     "DoctorFinding": Fault({'p2pledger_doctor_findings{check="adt"}': (0, 1)}),
     "EnrolmentHeld": Fault({"p2pledger_vault_enrolment_held": (0, 1)}),
+    "VaultDatabaseDown": Fault({"p2pledger_vault_database_up": (1, 0)}),
+    "VaultBucketDown": Fault({"p2pledger_vault_bucket_up": (1, 0)}),
     "VaultAuditFailed": Fault({"p2pledger_vault_audit_failed_holders": (0, 1)}),
     "VaultNotAudited": Fault({"p2pledger_vault_audit_timestamp_seconds": (1, 0)}, steps=4 * 24, step="1h"),
     "GatewayDown": Fault({'up{job="p2pledger-gateway"}': (1, 0)}),

@@ -7,6 +7,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -34,7 +35,7 @@ def wait_until(condition: Callable[[], object], what: str) -> None:
 class PostgresServer:
     """One server. Its superuser needs no password on the Unix socket; everybody else signs in over TCP."""
 
-    def __init__(self) -> None:
+    def __init__(self, port: int = 0) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix="p2pledger-postgres-"))  # Only root can enter pytest's folders.
         self._data, self._process, self._as = self.folder / "data", None, {}
         if os.geteuid() == 0:
@@ -42,14 +43,17 @@ class PostgresServer:
             self._as = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
             os.chown(self.folder, user.pw_uid, user.pw_gid)
         with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port = probe.getsockname()[1]
-        self._address = ("-h", self.folder, "-p", self.port, "-U", "postgres")
+            self.port = port or probe.getsockname()[1]
+
+    @property
+    def _address(self):
+        return "-h", self.folder, "-p", self.port, "-U", "postgres"
 
     @staticmethod
     @contextmanager
-    def create() -> Iterator["PostgresServer"]:
+    def create(port: int = 0) -> Iterator["PostgresServer"]:
         """Run a new, empty server."""
-        with PostgresServer()._cleaned_up() as server:
+        with PostgresServer(port)._cleaned_up() as server:
             options = "--auth-local=trust --auth-host=scram-sha-256 --no-sync --no-locale -E UTF8 -U postgres"
             server._run("initdb", *options.split(), server._data)
             with (server._data / "postgresql.conf").open("a") as settings:
@@ -58,9 +62,9 @@ class PostgresServer:
             yield server
 
     @contextmanager
-    def standby(self) -> Iterator["PostgresServer"]:
+    def standby(self, port: int = 0) -> Iterator["PostgresServer"]:
         """Run a standby, which this server waits for before it confirms a commit."""
-        with PostgresServer()._cleaned_up() as standby:
+        with PostgresServer(port)._cleaned_up() as standby:
             standby._run("pg_basebackup", *self._address, "-R", "--no-sync", "--checkpoint=fast", "-D", standby._data)
             standby.start()
             self.configure(synchronous_standby_names="*")
@@ -96,14 +100,69 @@ class PostgresServer:
 
     def open_to(self, network: str, pem: Path) -> None:
         """Accept TLS connections from a test's private network, with the certificate and key in `pem`."""
-        copy = Path(shutil.copyfile(pem, self._data / "tls.pem"))
-        copy.chmod(0o600)
-        os.chown(copy, self._data.stat().st_uid, -1)
+        self.put_file("tls.pem", pem.read_bytes())
         with (self._data / "pg_hba.conf").open("a") as rules, (self._data / "postgresql.conf").open("a") as settings:
             rules.write(f"hostssl all all {network} scram-sha-256\n")
             settings.write("listen_addresses = '*'\nssl = on\nssl_cert_file = 'tls.pem'\nssl_key_file = 'tls.pem'\n")
         self.stop()
         self.start()
+
+    def put_file(self, name: str, data: bytes) -> None:
+        """Write a private file into the data directory."""
+        (file := self._data / name).write_bytes(data)
+        file.chmod(0o600)
+        os.chown(file, self._data.stat().st_uid, -1)
+
+    def take_over(self, primary: "PostgresServer") -> None:
+        """Stop the primary, and promote this stopped standby at its address, with whatever it has received."""
+        primary.stop()
+        self.port = primary.port
+        self.start()
+        self.configure(synchronous_standby_names="")
+        self.promote()
+
+    @contextmanager
+    def full_disk(self, *schemas: str) -> Iterator[None]:
+        """Fail every new row with the error of a full disk. A real one would need a mount."""
+        failure = "RAISE disk_full USING MESSAGE = 'could not extend file: No space left on device'"
+        self.sql(f"CREATE FUNCTION public.no_room() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {failure}; END $$")
+        tables = [f"{schema}.{table}" for schema in schemas for table in ("entries", "items")]
+        for table in tables:
+            self.sql(f"CREATE TRIGGER no_room BEFORE INSERT ON {table} EXECUTE FUNCTION public.no_room()")
+        try:
+            yield
+        finally:
+            for table in tables:
+                self.sql(f"DROP TRIGGER no_room ON {table}")
+            self.sql("DROP FUNCTION public.no_room")
+
+    @contextmanager
+    def pooler(self, server: Server, **settings: object) -> Iterator[str]:
+        """Run PgBouncer for one role, with several idle backends, and yield its URL."""
+        import psycopg
+
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        login = f"user={server.schema} password={server.password_file.read_text().strip()}"
+        settings |= {"listen_addr": "127.0.0.1", "listen_port": port, "unix_socket_dir": "", "auth_type": "any"}
+        lines = ["[databases]", f"postgres = host=127.0.0.1 port={self.port} {login}", "[pgbouncer]"]
+        (file := self.folder / "pgbouncer.ini").write_text(
+            "\n".join([*lines, *(f"{k} = {v}" for k, v in settings.items())])
+        )
+        command = [Path(sys.executable).with_name("pgbouncer"), *(["-u", _USER] if self._as else []), "-q", file]
+        url, process = f"postgresql://{server.schema}@127.0.0.1:{port}/postgres", subprocess.Popen(command)
+
+        def has_backends() -> bool:
+            with suppress(psycopg.OperationalError), psycopg.connect(url) as one, psycopg.connect(url) as two:
+                return bool(one.execute("SELECT 1") and two.execute("SELECT 1"))
+            return False
+
+        try:
+            wait_until(has_backends, "PgBouncer")
+            yield url
+        finally:
+            process.kill()
+            process.wait()
 
     def freeze(self) -> None:
         """Stop all the server's processes. Its connections stay open, and the kernel accepts new ones."""

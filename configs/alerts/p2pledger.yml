@@ -120,6 +120,18 @@ groups:
         labels: {severity: page}
         annotations:
           summary: After a restore, new patients are not enrolled, so staff cannot open their charts. Run 'p2pledger patient missing'.
+      - alert: P2PLedgerVaultDatabaseDown
+        expr: p2pledger_vault_database_up == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The custodian's database commits no writes, so nobody can be admitted or enrolled. 'p2pledger store status' says why.
+      - alert: P2PLedgerVaultBucketDown
+        expr: p2pledger_vault_bucket_up == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The vault's bucket accepts no writes, so no record can be stored. 'p2pledger doctor' says why.
       - alert: P2PLedgerVaultAuditFailed
         expr: p2pledger_vault_audit_failed_holders > 0
         labels: {severity: ticket}

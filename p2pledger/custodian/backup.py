@@ -2,6 +2,7 @@
 
     vault-backups/<set>          in the home: the set's description and its key
     vault-backups/copies         the folders that hold copies of these keys, one on each line
+    vault-backups/copy-due       exists from an erasure until a new off-site copy has passed a drill
     <folder>/<set>.p2pb          in the backup location: a tar file inside one XChaCha20-Poly1305 stream
 
 Erasing a record destroys every set that contains it. A new set without the record is written and read back first, and
@@ -12,11 +13,12 @@ Each erasure costs a full backup, because incremental backups would need a chain
 block, so run them in a thread.
 """
 
+import fcntl
 import os
 import secrets
 import tarfile
 from collections.abc import Collection, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from io import BytesIO
 from pathlib import Path
 from typing import Annotated, BinaryIO
@@ -27,7 +29,7 @@ from msgspec.structs import replace
 from p2pledger.custodian.encrypted_stream import DecryptingReader, EncryptingWriter
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, StoreError
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis
 from p2pledger.storage.files import (
     create_private,
@@ -69,6 +71,7 @@ class Backups:
     def __init__(self, root: Path) -> None:
         """Raises ConfigError if the key directory is not private."""
         self._root = root
+        self.copy_due = root / "copy-due"
         make_private_folder(root)
 
     def sets(self) -> list[BackupSet]:
@@ -100,6 +103,42 @@ class Backups:
         The backup's key is saved last, so a crash leaves either a complete backup or an unreadable file. The names of
         the files that were read back are added to `names`. Raises StoreError.
         """
+        with self._locked(fcntl.LOCK_SH):
+            return self._make(store, folder, now_ms, names)
+
+    def require_idle(self) -> None:
+        """Raise Unavailable while a backup is being written. It may have records that have just been deleted."""
+        try:
+            with self._locked(fcntl.LOCK_EX | fcntl.LOCK_NB):
+                pass
+        except BlockingIOError:
+            raise Unavailable("a backup of the vault is being written; try again when it has finished") from None
+
+    @contextmanager
+    def _locked(self, how: int) -> Iterator[None]:
+        descriptor = os.open(self._root, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            fcntl.flock(descriptor, how)
+            yield
+        finally:
+            os.close(descriptor)
+
+    def note_copy_due(self) -> None:
+        """Remember that the off-site copies are about to become unreadable."""
+        put_private(self.copy_due, b"")
+        sync_folder(self._root)
+
+    def note_drilled(self, one: BackupSet, folder: Path) -> None:
+        """Note that a backup in `folder` was restored. If that is a copy, and its key is still ours, none is due."""
+        if self._key(one.set_id).exists() and self.set_of(one.set_id).path.parent.resolve() != folder.resolve():
+            self.copy_due.unlink(missing_ok=True)
+
+    def has_keys_apart(self) -> bool:
+        """Return whether keys are kept outside the backups' own folders, as they are for off-site copies."""
+        roots = {one.path.parent.parent for one in self.sets()}
+        return any(folder.parent not in roots for folder in self._key_folders())
+
+    def _make(self, store: ObjectStore, folder: Path, now_ms: int, names: set[bytes] | None) -> BackupSet:
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
         partial = one.path.with_suffix(".partial")
         try:
@@ -162,6 +201,12 @@ class Backups:
         if one.path.exists():
             with suppress(ProofError):
                 yield from (name for name, _ in _members(one.path, one))
+
+    def readable_manifests(self, one: BackupSet, batches: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield a backup's encrypted manifests of these batches, with the limits of `readable_names`."""
+        if one.path.exists():
+            with suppress(ProofError):
+                yield from ((name, data) for name, data in _members(one.path, one) if name in batches)
 
     def restore(self, one: BackupSet, store: ObjectStore) -> int:
         """Restore a backup into an object store, objects before manifests, and return the number of files.
@@ -228,21 +273,20 @@ def _destroy(path: Path) -> None:
 def _write(file: BinaryIO, one: BackupSet, store: ObjectStore) -> tuple[tuple[Bytes16, Bytes32], ...]:
     """Write the whole store, and return each manifest's batch id and hash.
 
-    Manifests are listed before objects, so a batch that is being ingested is either complete or has no manifest.
+    Manifests are listed before objects, so a batch that is being ingested is either complete or has no manifest. They
+    are hashed first too, so that an erasure which runs meanwhile finds this backup outdated.
     """
     batches = list(store.batches())
+    manifests = tuple((Bytes16(name), Bytes32(sha256(store.get(name)))) for name in batches)
     sealing = EncryptingWriter(file, one)
-    manifests = []
     with tarfile.open(fileobj=sealing, mode="w|", format=tarfile.PAX_FORMAT) as tar:  # type: ignore[call-overload]
         for name in (*filter(is_content, store.names()), *batches):
             data = store.get(name)
             member = tarfile.TarInfo(f"{'objects' if is_content(name) else 'manifests'}/{name.hex()}")
             member.size = len(data)
             tar.addfile(member, BytesIO(data))
-            if not is_content(name):
-                manifests.append((Bytes16(name), Bytes32(sha256(data))))
     sealing.finish()
-    return tuple(manifests)
+    return manifests
 
 
 def _members(path: Path, one: BackupSet) -> Iterator[tuple[bytes, bytes]]:

@@ -28,6 +28,7 @@ from p2pledger.client.fresh import fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.erasure_recheck import ErasureRepeater
+from p2pledger.custodian.erasure_service import ERASE_EVERY_S, Eraser
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.machines import require_same_records
@@ -79,7 +80,16 @@ from p2pledger.vault.privacy_wire import AccessScope
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, settings_for, vault_port
 from p2pledger.vault.volumes import mark_volumes, open_store
-from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
+from p2pledger.vault.wire import (
+    Answer,
+    AskStandIn,
+    Briefing,
+    EraseCopies,
+    FetchRecords,
+    PutObject,
+    Question,
+    StandInTerms,
+)
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
 _BOOK_EVERY_S = 0.5
@@ -259,6 +269,7 @@ class VaultProcess:
         self.reload_members()
         self._tables = tables = open_tables(home, custodian_of(home))
         self._erasures = ErasureRepeater(node, vault, replicas, tables)
+        self._eraser = Eraser(node, vault, replicas, partial(copies_of, home))
         self._index = IndexKeeper(vault.index)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
@@ -328,6 +339,7 @@ class VaultProcess:
             nursery.start_soon(self._erasures.run)
             nursery.start_soon(self._restores.run)
             nursery.start_soon(self._raise_alarms)
+            service.every("erasures", ERASE_EVERY_S, self._eraser.work)
             service.every("members", MEMBERS_EVERY_S, self._follow_members)
             service.every("address book", _BOOK_EVERY_S, self._follow_address_book)
             nursery.start_soon(self._upkeep.run)
@@ -424,6 +436,8 @@ class VaultProcess:
             if not isinstance(question, StandInTerms) and not has_room(self.home, self.home.layout.root):
                 raise Rejected(Code.E_BUSY, "this vault has no room for more consent cards and manifest keys")
             return await self._stand_in(owner).learn(question)
+        if isinstance(question, EraseCopies):
+            return await self._eraser.obey(owner, question)
         answer = await self._copies.answer(owner, question)
         is_standing_in = owner in self._standing_in or self._tables.is_shared  # Another machine may be.
         if isinstance(question, PutObject) and not is_content(question.name) and is_standing_in:
@@ -509,8 +523,10 @@ class VaultMetrics(Collector):
         text = "1 while new patients are not enrolled, because a restore has lost patients whom the chain has."
         yield GaugeMetricFamily("p2pledger_vault_enrolment_held", text, value=self.is_enrolment_held())
         facts = self.facts()
-        text = "0 while the shared database does not answer, and reads come from this machine's copy of it."
+        text = "0 while the shared database commits no writes, and reads come from this machine's copy of it."
         yield GaugeMetricFamily("p2pledger_vault_database_up", text, value=facts.is_database_up)
+        text = "0 while the vault's bucket accepts no writes."
+        yield GaugeMetricFamily("p2pledger_vault_bucket_up", text, value=facts.is_bucket_up)
         text = "What this machine has logged while the database was down, and has not stored there yet."
         yield GaugeMetricFamily("p2pledger_vault_spooled", text, value=facts.spooled)
         at_s, failed = facts.audit

@@ -5,8 +5,9 @@
               names cannot be worked out afterwards.
     objects   Objects, capsules and any leftovers of an interrupted ingest are deleted from every store.
     manifest  It is re-encrypted without the entries. Their leaf hashes stay, to keep the other records provable.
-              The index of ids forgets whose they were.
+              The index of ids forgets whose they were, and requests to correct the records are deleted.
     backups   A new set is written and verified. Then every set that has the records loses its key and its file.
+    versions  A bucket with versioning loses the old versions of all these objects and manifests.
     report    It lists what was deleted where. The certificate on the chain contains its hash.
 
 After a crash at any point, running the erasure again gives the same result. Only one order runs at a time, so that
@@ -21,6 +22,7 @@ from itertools import chain as chain_of
 from pathlib import Path
 from typing import Annotated
 
+import trio
 from msgspec import Meta
 
 from p2pledger.client.encryption import seal_to
@@ -28,9 +30,11 @@ from p2pledger.client.fresh import fresh_checkpoint, fresh_state
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.backup import Backups, BackupSet
+from p2pledger.custodian.erasure_buckets import erase_own_versions, erase_versions
 from p2pledger.custodian.erasure_rows import ErasureRows, table_of
 from p2pledger.custodian.file_import import put_missing
 from p2pledger.custodian.machines import confirm_backups
+from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import Tables
 from p2pledger.fhir.identity import may_be_same_source
 from p2pledger.health import state_keys
@@ -175,12 +179,12 @@ async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
 
 
 async def certify(ledger: LedgerClient, papers: "ErasureFiles", erase_id: bytes) -> Receipt | None:
-    """Certify on the chain that an erasure is complete, and delete the local list of objects to erase.
+    """Certify on the chain that an erasure is complete, and note that locally.
 
     Return None if the chain already had the certificate. Raises Rejected(E_NOT_FOUND) if there is no erasure report
     yet, and the errors of `LedgerClient.submit`.
     """
-    report = papers.report(erase_id)
+    report = await trio.to_thread.run_sync(papers.report, erase_id)
     if report is None:
         raise Rejected(Code.E_NOT_FOUND, f"no report on erasure {erase_id.hex()} here: run 'erase run' first")
     try:
@@ -189,7 +193,7 @@ async def certify(ledger: LedgerClient, papers: "ErasureFiles", erase_id: bytes)
         if error.code is not Code.E_DUP:
             raise
         receipt = None
-    papers.finish(erase_id)
+    await trio.to_thread.run_sync(papers.finish, erase_id)
     return receipt
 
 
@@ -286,6 +290,11 @@ def indices_of(part: ErasedPart, manifest: Manifest) -> frozenset[int]:
     return frozenset(part.indices or range(len(manifest.entries) + len(manifest.erased)))
 
 
+def lists_any(manifest: Manifest, part: ErasedPart) -> bool:
+    """Return whether a manifest still has an entry for one of these records."""
+    return not indices_of(part, manifest).isdisjoint(entry.index for entry in manifest.entries)
+
+
 def _left_behind(
     store: ObjectStore,
     referenced: Collection[bytes],
@@ -346,6 +355,7 @@ def erase_in_replica(signed: SignedOrder, store: ObjectStore) -> Iterator[str]:
     for batch in order.batches:
         if store.has(batch) and sha256(store.get(batch)) != fresh.get(Bytes16(batch)):
             store.delete(batch)
+    erase_versions(store, [*order.names, *order.batches])
     yield "replica"
 
 
@@ -364,6 +374,7 @@ def replace_backups(affected: Sequence[BackupSet], store: ObjectStore, backups: 
         yield f"new backup {fresh.set_id.hex()}"
     if affected:
         backups.update_key_copies()
+        backups.note_copy_due()
     for one in affected:
         was_there = backups.drop(one)
         yield f"old backup {one.set_id.hex()}{'' if was_there else ', its file was not there: unreadable now'}"
@@ -481,12 +492,34 @@ class ErasureFiles:
 
     def set_aside(self, erase_id: bytes, make: Callable[[], EraseOrder]) -> None:
         """Store the order of an erasure whose records are about to be deleted before the erasure has begun here."""
-        if self.order(erase_id) is None and self.order_set_aside(erase_id) is None:
+        if self.known_order(erase_id) is None:
             self._rows.add("aside", erase_id, encode(make()))
 
     def order_set_aside(self, erase_id: bytes) -> EraseOrder | None:
         """Return the order that `set_aside` has stored, if any."""
         return self._rows.read("aside", erase_id, EraseOrder)
+
+    def known_order(self, erase_id: bytes) -> EraseOrder | None:
+        """Return an erasure's order, whether the erasure is waiting, in progress or certified."""
+        return (
+            self.order(erase_id) or self.order_set_aside(erase_id) or self._rows.read("certified", erase_id, EraseOrder)
+        )
+
+    def erase_requests_about(self, pid: bytes, parts: Collection[ErasedPart]) -> None:
+        """Delete a patient's requests to correct these records."""
+
+        def is_erased(ref: RecordRef) -> bool:
+            return any(one.batch_id == ref.batch_id and (not one.indices or ref.index in one.indices) for one in parts)
+
+        Complaints(self._rows.tables).erase_corrections(pid, is_erased)
+
+    def obstacle(self, erase_id: bytes) -> str:
+        """Return why the vault service could not finish an erasure at its last attempt, if it could not."""
+        return self._rows.read("obstacle", erase_id, str) or ""
+
+    def note_obstacle(self, erase_id: bytes, reason: str) -> None:
+        """Store what `obstacle` returns."""
+        self._rows.tables.put(table_of("obstacle"), {erase_id: encode(reason)})
 
     def note_returned(self, manifest_hash: bytes) -> None:
         """Remember a manifest that has come back with erased records, to recognise the backups that contain it."""
@@ -509,10 +542,12 @@ class ErasureFiles:
         self._rows.add("report", report.erase_id, encode(report))
 
     def finish(self, erase_id: bytes) -> None:
-        """Delete an erasure order, which is no longer needed once the chain has the deletion certificate."""
+        """Note that the chain has our certificate. The order is kept, because a holder may still need it."""
+        order = self.known_order(erase_id)
         with self._rows.tables.transaction() as rows:
-            rows.delete(table_of("aside"), [erase_id])
-            rows.delete(table_of("order"), [erase_id])
+            rows.put(table_of("certified"), {} if order is None else {erase_id: encode(order)})
+            for kind in ("aside", "order", "obstacle"):
+                rows.delete(table_of(kind), [erase_id])
 
 
 # The whole procedure for a custodian
@@ -531,6 +566,7 @@ class ErasureContext:
 
 def _erase_in_expendable_backups(order: EraseOrder, context: ErasureContext, now_ms: int) -> Iterator[str]:
     vault, backups = context.vault, context.backups
+    backups.require_idle()
     require_no_last_copy(backups.affected(vault.store, order.batches), vault, backups)
     yield from erase_in_backups(order, vault.store, backups, now_ms)
 
@@ -550,18 +586,40 @@ def carry_out(asked: Erasure, house: ErasureContext, patient: Patient, now_ms: i
         order = order or make_order(house.vault, house.custodian.box, house.chain, asked)
         house.papers.begin(order)
         yield "order"
-    steps = []
+    yield from carry_out_order(order, house, patient, now_ms)
+
+
+def carry_out_order(order: EraseOrder, house: ErasureContext, patient: Patient, now_ms: int) -> Iterator[str]:
+    """Like `carry_out`, for an order that is stored. It repeats the steps even if the report exists."""
+    erase_id, steps = order.erase_id, []
+    house.papers.erase_requests_about(order.pid, order.parts)
     in_vault = erase_in_vault(order, house.vault, house.custodian, patient)
     in_backups = _erase_in_expendable_backups(order, house, now_ms)
     for step in chain_of(in_vault, in_backups):  # lazy: each step is yielded once it is done
         steps.append(step)
         yield step
-    left = remains(order, [house.vault.store])
-    if left:
-        raise StoreError(
-            f"{counted(len(left), 'object')} of erasure {erase_id.hex()} could not be deleted, e.g. {left[0].hex()}"
-        )
+    require_gone(order, house.vault.store)
+    erase_own_versions(house.vault, order.batches, order.names)
     house.papers.confirm_backups(erase_id)
     holder = house.custodian.organisation
     house.papers.keep(EraseReport(erase_id, Bytes16(holder), len(order.names), tuple(steps), Millis(now_ms)))
     yield "report"
+
+
+def carry_out_at_holder(
+    signed: SignedOrder, copies: ObjectStore, papers: ErasureFiles, holder: bytes, now_ms: int
+) -> None:
+    """Erase the records from a replica, and store the report. Raises StoreError or ConfigError."""
+    order, steps = signed.order, tuple(erase_in_replica(signed, copies))
+    require_gone(order, copies)
+    papers.set_aside(order.erase_id, lambda: order)
+    papers.keep(EraseReport(order.erase_id, Bytes16(holder), len(order.names), steps, Millis(now_ms)))
+
+
+def require_gone(order: EraseOrder, store: ObjectStore) -> None:
+    """Raise StoreError if a store has any object of an order."""
+    if left := remains(order, [store]):
+        raise StoreError(
+            f"{counted(len(left), 'object')} of erasure {order.erase_id.hex()} could not be deleted or came back, e.g. "
+            f"{left[0].hex()}. Run 'p2pledger erase recheck', or as a holder of copies 'erase replica'"
+        )

@@ -80,7 +80,13 @@ class ErasureDecider:
         if unknown := staying.difference(letter.refs):
             raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
         leaving = [ref for ref in letter.refs if ref not in staying]
-        return leaving, Lineage(self.vault.chart(letter.pid)).others(leaving)
+        versions = Lineage(self.vault.chart(letter.pid)).others(leaving)
+        if held := staying.intersection(versions):
+            raise InvalidInput(
+                f"record {min(map(str, held))} is to be kept, but another version of it is not, and a record is "
+                "erased with all its versions. Keep all of them"
+            )
+        return leaving, versions
 
     def _request_and_accept(self, letter: EraseLetter) -> list[Record]:
         parts = parts_of(letter.refs, self.batch_size)

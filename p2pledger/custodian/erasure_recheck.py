@@ -13,18 +13,19 @@ import trio
 
 from p2pledger.client.fresh import Stale, fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.custodian.erasure import (
     ErasureContext,
     ErasureFiles,
     erase_again,
     erased_part,
     erased_parts,
-    indices_of,
+    lists_any,
     make_order,
     replace_backups,
     require_no_last_copy,
 )
+from p2pledger.custodian.erasure_buckets import erase_own_versions
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.ingest.commit import patient_of
 from p2pledger.custodian.node_client import OwnNode
@@ -33,7 +34,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.records.erasure import ErasedPart, Erasure
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import P2PLedgerError, StoreError, Unavailable
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError, StoreError, Unavailable
 from p2pledger.records.vault import Vault
 from p2pledger.store.errors import LockBusy
 from p2pledger.vault.replicas import Replicas
@@ -44,6 +45,8 @@ AGAIN_S = 24 * 3600.0
 LOCK = "erasures"
 """The lock that is held while manifests are rewritten, so that one erasure cannot restore what another has deleted."""
 
+RECHECK = b"recheck"
+"""The name under which a recheck notes its obstacle, in place of an erasure's id."""
 _CHECKED = "erasure check"
 """The table with the row that says that some machine has checked recently, and the lock that it holds meanwhile."""
 
@@ -93,12 +96,20 @@ async def recheck_vault(
             await trio.to_thread.run_sync(_take_notes, context, await ledger.erasures(), back)
             names = await trio.to_thread.run_sync(erase_again, context, patients)
         try:
-            await trio.to_thread.run_sync(_clean_backups, context, ledger.time.now_ms())
+            await trio.to_thread.run_sync(_clean_backups, context, parts, ledger.time.now_ms())
         except (StoreError, OSError) as error:  # The replicas must still delete their copies.
             failures.append(f"an old backup still has erased records: {error}")
-    if names:
+        for part, pid in owners.items():
+            await trio.to_thread.run_sync(context.papers.erase_requests_about, pid, [part])
         try:
-            await replicas.delete(names)
+            versioned = await trio.to_thread.run_sync(erase_own_versions, vault, [one.batch_id for one in parts], names)
+        except (StoreError, ConfigError) as error:
+            versioned = []
+            failures.append(str(error))
+        await trio.to_thread.run_sync(context.papers.note_obstacle, RECHECK, "; ".join(failures))
+    if names or versioned:
+        try:
+            await replicas.delete(sorted({*names, *versioned}))
             await replicas.keep([part.batch_id for part in back], "run 'p2pledger vault repair' to complete them")
         except Unavailable as error:
             failures.append(str(error))
@@ -144,7 +155,7 @@ def _look_up(vault: Vault, parts: Collection[ErasedPart]) -> tuple[dict[ErasedPa
     for part in parts:
         manifest = vault.manifest(part.batch_id)
         owners[part] = manifest.pid
-        if not indices_of(part, manifest).isdisjoint(entry.index for entry in manifest.entries):
+        if lists_any(manifest, part):
             back.append(part)
     return owners, back
 
@@ -160,10 +171,20 @@ def _take_notes(context: ErasureContext, unfinished: Collection[Erasure], back: 
         context.papers.note_returned(sha256(context.vault.sealed_manifest(part.batch_id)))
 
 
-def _clean_backups(context: ErasureContext, now_ms: int) -> None:
-    """Replace the backups from which erased records came back. Raises StoreError if that would lose other records."""
+def _clean_backups(context: ErasureContext, parts: Collection[ErasedPart], now_ms: int) -> None:
+    """Replace the backups that have erased records. Raises StoreError if that would lose other records."""
     returned, vault = context.papers.returned(), context.vault
-    affected = [one for one in context.backups.sets() if any(digest in returned for _, digest in one.manifests)]
+    by_batch = {bytes(part.batch_id): part for part in parts}
+
+    def has_erased(one: BackupSet) -> bool:
+        """Look inside too: an old backup can come back beside a bucket that was never restored."""
+        if any(digest in returned for _, digest in one.manifests):
+            return True
+        found = context.backups.readable_manifests(one, by_batch)
+        manifests = (vault.open_sealed(*each) for each in found if vault.can_open(*each))
+        return any(lists_any(each, by_batch[each.batch_id]) for each in manifests)
+
+    affected = [*filter(has_erased, context.backups.affected(vault.store, by_batch))]
     require_no_last_copy(affected, vault, context.backups)
     list(replace_backups(affected, vault.store, context.backups, now_ms))
 

@@ -13,10 +13,11 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.custodian.erasure import EraseOrder, ErasureContext, indices_of, is_part_of_record, make_order
-from p2pledger.health.records.erasure import Erasure
+from p2pledger.health.records.erasure import ErasedPart, Erasure
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32
+from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import is_content
 from p2pledger.vault.replicas import Replicas
@@ -67,15 +68,18 @@ async def prepare_order(asked: Erasure, context: ErasureContext, replicas: Repli
     Call `require_batches` first. Raises Unavailable.
     """
     erase_id, papers, vault = asked.request.erase_id, context.papers, context.vault
-    if asked.decided is None or not replicas.holders or papers.order(erase_id) or papers.report(erase_id):
+    known = await trio.to_thread.run_sync(papers.known_order, erase_id)
+    if asked.decided is None or not replicas.holders or known is not None:
         return
-    parts = asked.decided.terms.parts
-    manifests = [(part, vault.manifest(part.batch_id)) for part in parts if vault.has_batch(part.batch_id)]
-    is_whole = all(indices_of(part, one) <= {entry.index for entry in one.entries} for part, one in manifests)
-    if not is_whole and papers.order_set_aside(erase_id) is None:
+    manifests = await trio.to_thread.run_sync(_manifests_of, asked.decided.terms.parts, vault)
+    if not all(indices_of(part, one) <= {entry.index for entry in one.entries} for part, one in manifests):
         order = await trio.to_thread.run_sync(make_order, vault, context.custodian.box, context.chain, asked)
         names = sorted({*order.names, *await _only_at_replicas(order, context, replicas)})
-        papers.set_aside(erase_id, lambda: replace(order, names=tuple(names)))
+        await trio.to_thread.run_sync(papers.set_aside, erase_id, lambda: replace(order, names=tuple(names)))
+
+
+def _manifests_of(parts: Collection[ErasedPart], vault: Vault) -> list[tuple[ErasedPart, Manifest]]:
+    return [(part, vault.manifest(part.batch_id)) for part in parts if vault.has_batch(part.batch_id)]
 
 
 async def _require_lost_everywhere(replicas: Replicas, batches: list[Bytes16]) -> None:
@@ -95,7 +99,7 @@ async def _require_lost_everywhere(replicas: Replicas, batches: list[Bytes16]) -
 async def _only_at_replicas(order: EraseOrder, context: ErasureContext, replicas: Replicas) -> list[Bytes32]:
     """Return the objects of an order's records that a replica has, and the vault does not."""
     vault, found = context.vault, list[Bytes32]()
-    manifests = [(part, vault.manifest(part.batch_id)) for part in order.parts if vault.has_batch(part.batch_id)]
+    manifests = await trio.to_thread.run_sync(_manifests_of, order.parts, vault)
     _, *holders = await replicas.audit((), 0, [manifest.batch_id for _, manifest in manifests])
     if failures := [one.failure for one in holders if one.failure]:
         raise Unavailable(f"only the replicas can tell what is left of these records; try again. {'; '.join(failures)}")

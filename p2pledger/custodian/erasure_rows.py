@@ -10,7 +10,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput, StoreError
 
 T = TypeVar("T")
-Kind = Literal["order", "aside", "report", "returned", "versions"]
+Kind = Literal["order", "aside", "report", "returned", "versions", "certified", "obstacle"]
 """These are also the suffixes of the files."""
 
 

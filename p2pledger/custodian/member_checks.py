@@ -8,6 +8,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.address_checks import check_addresses
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.copy_checks import check_last_backup, check_log_copies
+from p2pledger.custodian.erasure_checks import check_erasures
 from p2pledger.custodian.label_checks import check_labels
 from p2pledger.custodian.people.checks import check_people
 from p2pledger.custodian.record_checks import check_records
@@ -15,7 +16,7 @@ from p2pledger.custodian.release_checks import check_release
 from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
 from p2pledger.custodian.state_copy_checks import check_state_copies
-from p2pledger.custodian.store_checks import check_store
+from p2pledger.custodian.store_checks import check_bucket, check_staff_changes, check_store
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -29,6 +30,9 @@ CHECK_S_MAX = 45.0
 CHECKS: tuple[MemberCheck, ...] = (
     check_shares,
     check_store,
+    check_bucket,
+    check_staff_changes,
+    check_erasures,
     check_records,
     check_labels,
     check_restore,

@@ -13,6 +13,7 @@ from pathlib import Path
 from socket import gethostname
 from threading import RLock
 
+from p2pledger.custodian.redo_log import RedoLog
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
@@ -59,8 +60,9 @@ class FileGroup:
 class OperatorFiles:
     """One process's view of some files. Its calls block, are thread-safe, and raise StoreError or InvalidInput."""
 
-    def __init__(self, store: Store, local: Store, group: FileGroup) -> None:
-        """`local` is a store on this machine."""
+    def __init__(self, store: Store, local: Store, group: FileGroup, redo_log: RedoLog | None = None) -> None:
+        """`local` is a store on this machine. With `redo_log`, an edit survives a rollback and this machine."""
+        self._redo_log = redo_log
         self._store, self._local, self._group, self._key = store, local, group, group.name.encode()
         self._own: dict[Path, tuple[tuple[int, ...], Version]] = {}
         self._contents: dict[bytes, bytes] = {}
@@ -68,6 +70,8 @@ class OperatorFiles:
 
     def in_force(self) -> dict[str, Version] | None:
         """Store this machine's edits, and return the copies that count. Return None if the files themselves do."""
+        if self._redo_log is not None and self._store.is_shared:
+            self._redo_log.recover()
         with self._lock:
             stored = self.stored()
             if stored is None and not self._store.is_shared:
@@ -82,11 +86,18 @@ class OperatorFiles:
                     edits = {name: own.get(name, _MISSING) for name in _edits(own, stored, seen, sent)}
                     new = self._publish(rows, edits, stored, seen)
                     rows.put(_VERSIONS, {self._key: _encoded(stored := stored | new)})
+                    self._log_for_redo(rows, stored)
                 self._local.put(_SENT, {self._key: _encoded(sent | new)})
             equal = {name: one for name, one in stored.items() if one.digest == own.get(name, _MISSING).digest}
             if not equal.items() <= seen.items():
                 self._local.put(_SEEN, {self._key: _encoded(seen | equal)})
             return stored
+
+    def _log_for_redo(self, rows: Rows, stored: Mapping[str, Version]) -> None:
+        if self._redo_log is not None and self._store.is_shared:
+            contents = rows.get_many(_CONTENTS, [self._row(name, one) for name, one in stored.items()])
+            changes = [(_VERSIONS, self._key, _encoded(stored)), *((_CONTENTS, *row) for row in contents.items())]
+            self._redo_log.add(rows, self._group.name, changes)
 
     def stored(self) -> dict[str, Version] | None:
         """Return the stored copies without looking at this machine's files, or None if there have never been any."""

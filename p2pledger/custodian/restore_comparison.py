@@ -84,6 +84,7 @@ async def compare(ledger: LedgerClient, home: Home, tables: Tables) -> None:
     height, now_ms = await wait_for_fresh_state(ledger, home), ledger.time.now_ms()
 
     def work() -> None:
+        tables.redo_log.recover()  # Once the mark is gone, nothing shows a running service that a file went back.
         with home_state(home) as state:
             Comparison(tables, home.card.organisation, home.founding.chain, state).run(BackupMark(height, now_ms))
 

@@ -1,17 +1,23 @@
 """`doctor`'s check of the database in which a member's services keep their state."""
 
+from contextlib import suppress
+
 import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.machines import require_same_records
+from p2pledger.custodian.restore_comparison import is_uncompared, restores_of
 from p2pledger.custodian.service import spool
-from p2pledger.custodian.service.database import custodian_of, open_tables
+from p2pledger.custodian.service.database import bucket_of, custodian_of, office_location, open_tables
+from p2pledger.custodian.service.staff_pushed import TOKENS_SUBJECT, has_token
+from p2pledger.custodian.store_places import has_objects
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.store.checks import StoreReport, examine, reason_and_remedy
+from p2pledger.vault.store_ids import is_bare_mount_point
 from p2pledger.vault.volumes import marked_volumes, missing_volume
 
 
@@ -30,10 +36,43 @@ async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) ->
     return health
 
 
+async def check_bucket(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if the vault's bucket accepts no write."""
+    health = Checkup(home.card.name)
+    try:
+        if home.organisation_keys is not None and (bucket := bucket_of(home)) is not None:
+            await trio.to_thread.run_sync(bucket.probe, abandon_on_cancel=True)
+    except StoreError as error:
+        health.fail(f"its bucket accepts no write: {error}", "check the S3 service, its quota, and your credentials")
+    return health
+
+
+async def check_staff_changes(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if a restore may have undone changes from SCIM, because the redo log was lost with the database."""
+    health = Checkup(home.card.name)
+
+    def is_lost() -> bool:
+        if home.organisation_keys is None or not office_location(home).exists():
+            return False
+        tables = open_tables(home, custodian_of(home))
+        is_restored = is_uncompared(tables) or bool(restores_of(tables))
+        return is_restored and has_token(tables) and not tables.redo_log.has_entry(TOKENS_SUBJECT)
+
+    with suppress(ConfigError, StoreError):  # The checks of the store and the bucket report that.
+        if await trio.to_thread.run_sync(is_lost, abandon_on_cancel=True):
+            health.fail(
+                "a restore may have brought back users, roles or a token that its identity provider had withdrawn",
+                "run 'p2pledger provisioning token', have the provider push everybody again, and check the people who "
+                "have left since the backup",
+            )
+    return health
+
+
 def _check_volumes(health: Checkup, home: Home) -> None:
     """Check that the vault and the copies have the volumes that they had before."""
     for folder in marked_volumes(home.layout.root, home.layout.vault_copies):
-        if found := missing_volume(folder):
+        has_moved = home.config.vault.store and is_bare_mount_point(folder)
+        if not has_moved and (found := missing_volume(folder)):
             reason, _, remedy = found.partition("; ")
             health.fail(reason, remedy)
 
@@ -41,7 +80,7 @@ def _check_volumes(health: Checkup, home: Home) -> None:
 def _check_old_folders(health: Checkup, home: Home) -> None:
     """Check that no records were left behind when the vault moved to a bucket."""
     for folder in (home.layout.vault, home.layout.vault_copies):
-        if any(path.is_file() for path in folder.glob("**/objects/**/*")):
+        if has_objects(folder):
             health.fail(
                 f"its vault is in {home.config.vault.store}, but {folder} still has records, which no erasure reaches",
                 "check that the bucket has a copy of everything in that folder, and delete the folder",

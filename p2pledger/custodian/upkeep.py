@@ -18,17 +18,21 @@ from p2pledger.custodian.old_files import import_old_files
 from p2pledger.custodian.operator_files import OperatorFiles
 from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Tables, bucket_of
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.staff_file import staff_files
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
 from p2pledger.node.home.home import Home
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.service.jobs import repeat
 from p2pledger.store.errors import StoreUnreachable
 from p2pledger.vault.bucket import BucketStore
+from p2pledger.vault.store_ids import note_bucket
 
 EVERY_S = 5.0
+BUCKET_EVERY_S = 15.0
+_REFUSAL_S = 2 * EVERY_S
+"""For how long a refused write counts as an outage, whatever the probe says. The spool repeats its writes sooner."""
 
 log = structlog.get_logger()
 
@@ -47,8 +51,7 @@ def file_groups(home: Home, tables: Tables) -> list[OperatorFiles]:
 
 def copy_keeper(home: Home, tables: Tables) -> CopyKeeper:
     """Return the keeper of a home's copy of its shared database. Raises ConfigError."""
-    vault = home.config.vault
-    return CopyKeeper(tables, BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region) if vault.store else None)
+    return CopyKeeper(tables, bucket_of(home))
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,7 @@ class StoreFacts:
     spooled: int = 0
     audit: tuple[float, int] = (0.0, 0)
     """The result of `last_audit`."""
+    is_bucket_up: bool = True
 
 
 class Upkeep:
@@ -70,11 +74,13 @@ class Upkeep:
         self.keeper = copy_keeper(home, tables) if tables.is_shared else None
         self.emergency = emergency_store(home, tables, node.epochs.can)
         self._spooled, self._audit = 0, (0.0, 0)
+        self._is_bucket_up = True
         self._files = file_groups(home, tables)
 
     def facts(self) -> StoreFacts:
         """Return what was found last, without I/O."""
-        return StoreFacts(self.keeper is None or self.keeper.is_database_up, self._spooled, self._audit)
+        is_up = self.keeper is None or (self.keeper.is_database_up and not self._tables.has_refused_within(_REFUSAL_S))
+        return StoreFacts(is_up, self._spooled, self._audit, self._is_bucket_up)
 
     async def run(self) -> None:
         """Work until cancelled. Raises ConfigError if this machine must not use the database."""
@@ -83,10 +89,26 @@ class Upkeep:
                 nursery.start_soon(self.keeper.run)
                 for files in self._files:
                     nursery.start_soon(_repeat, "operator files", partial(trio.to_thread.run_sync, files.in_force))
+            if (bucket := bucket_of(self._home)) is not None:
+                nursery.start_soon(repeat, "bucket", BUCKET_EVERY_S, partial(self._probe_bucket, bucket))
+            nursery.start_soon(_repeat, "redo log", self._keep_redo_log)
             nursery.start_soon(_repeat, "spool", partial(trio.to_thread.run_sync, self.empty_spool))
             nursery.start_soon(_repeat, "emergency openings", self._anchor_own)
             nursery.start_soon(_repeat, "metrics", partial(trio.to_thread.run_sync, self._measure))
             await _repeat("old files", partial(trio.to_thread.run_sync, self._prepare), until_done=True)
+
+    async def _probe_bucket(self, bucket: BucketStore) -> None:
+        try:
+            await trio.to_thread.run_sync(bucket.probe, abandon_on_cancel=True)
+        except StoreError:
+            self._is_bucket_up = False
+            raise
+        self._is_bucket_up = True
+        await trio.to_thread.run_sync(note_bucket, bucket, self._home.layout.bucket_ids, abandon_on_cancel=True)
+
+    async def _keep_redo_log(self) -> None:
+        for step in (self._tables.redo_log.flush, self._tables.redo_log.recover_fully):
+            await trio.to_thread.run_sync(step, abandon_on_cancel=True)
 
     def _prepare(self) -> None:
         require_same_records(self._home, self._tables)

@@ -8,7 +8,9 @@ A process also holds a lock named after its `owner` id in the store that it writ
 it has died. It takes a new id whenever it returns to the database, because its leases there may have been closed.
 """
 
+import math
 import secrets
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -19,12 +21,14 @@ import trio
 
 from p2pledger.node.environment import in_a_thread
 from p2pledger.primitives.errors import StoreError, UnusableStore
+from p2pledger.store.continuity import FailoverWatch
 from p2pledger.store.errors import CommitUnknown, LockBusy, LockLost, StoreUnreachable
 from p2pledger.store.store import Store
 
 T = TypeVar("T")
 RETRY_S = 5.0
 """How long a process stays with the spool before it tries the database again. Each switch ends its leases."""
+PROBE_EVERY_S = 1.0
 _RUNNING, _PROBES = "running gateways", "probes"
 _log = structlog.get_logger()
 
@@ -39,9 +43,11 @@ class Stores:
         """This process's id in the spool, or in `main` if there is no spool."""
         self.current, self.owner = spool or main, self.local_owner
         """The store that takes new writes, and this process's id there."""
+        self.recent_owners = deque[bytes](maxlen=8)
+        """Its last ids in the database. The lock of an earlier one may outlast a short outage."""
         self.problem = ""
         """Why the spool is in use, if it is."""
-        self._has_failed = trio.Event()
+        self._has_failed, self._failovers = trio.Event(), FailoverWatch(main)
         self._counts: dict[Callable[[Store], int], int] = {}
         server = main.location.server
         # Calls that hang on the database must not use up the threads that the spool needs.
@@ -153,14 +159,25 @@ class Stores:
 
     async def _use_main(self, on_chosen: Callable[[], None]) -> None:
         """Write to the database until it fails."""
-        await self._in_time(self.main, probe)
+        await self._in_time(self.main, self._probe_main)
         owner = secrets.token_bytes(16)
         async with self.main.locks.hold(_RUNNING, owner):
+            self.recent_owners.append(owner)
             if self.problem:
                 _log.info("database_available")
             self.current, self.owner, self.problem, self._has_failed = self.main, owner, "", trio.Event()
             on_chosen()
-            await self._has_failed.wait()
+            while not self._has_failed.is_set():
+                with trio.move_on_after(PROBE_EVERY_S if self.main.is_shared else math.inf):
+                    await self._has_failed.wait()
+                    return
+                with suppress(StoreError):  # An outage switches to the spool before a request has to find out.
+                    await self.run(self.main, self._probe_main)
+
+    def _probe_main(self, store: Store) -> None:
+        probe(store)
+        if store.is_shared:
+            self._failovers.look()
 
     def _use_spool(self, error: StoreError) -> None:
         if self.spool is None:
@@ -172,8 +189,11 @@ class Stores:
 
 
 def probe(store: Store) -> None:
-    """Raise StoreError unless a store accepts a write. A primary that has lost its standby still answers reads."""
-    store.put(_PROBES, {b"": b""})
+    """Raise StoreError unless a store accepts a write. In a file, the row also shows whose keys it has."""
+    if store.is_shared:
+        store.require_up()
+    else:
+        store.put(_PROBES, {b"": b""})
 
 
 def require_own_keys(store: Store) -> None:

@@ -182,6 +182,8 @@ async def _check_gateway(health: Checkup, ops: str) -> None:
 
 async def _check_jobs(health: Checkup, name: str, ops: str) -> None:
     lines = (await probes.get_local(ops, "/metrics")).body.decode(errors="replace").splitlines(keepends=True)
+    if "p2pledger_vault_database_up 0.0\n" in lines:  # It may have other credentials than we do, or write other rows.
+        health.fail(f"its {name} cannot write to its database", "look for the reason in that service's log")
     for family in text_string_to_metric_families("".join(one for one in lines if one.startswith(FAILING_METRIC))):
         for sample in family.samples:
             if sample.value > JOB_FAILING_S_MAX:

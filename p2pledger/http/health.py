@@ -15,7 +15,7 @@ _NO_STORE = {"cache-control": "no-store"}
 
 
 def health_routes(store: Store | None = None) -> list[Route]:
-    """Return /livez, which says that the process answers, and /readyz, which says that any database does too.
+    """Return /livez, which says that the process answers, and /readyz, which says that any database is up.
 
     They need no credentials, so they give no reason, and take at most one of the store's connections.
     """
@@ -27,7 +27,7 @@ def health_routes(store: Store | None = None) -> list[Route]:
     async def ready(request: Request) -> Response:
         with trio.move_on_after(_WAIT_S), suppress(StoreError):
             if store is not None:
-                await trio.to_thread.run_sync(store.check, limiter=limiter, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(store.require_up, limiter=limiter, abandon_on_cancel=True)
             return await live(request)
         return PlainTextResponse("the database cannot be used; run 'p2pledger doctor'\n", 503, _NO_STORE)
 

@@ -144,7 +144,10 @@ class Vault:
 
     def manifest(self, batch_id: bytes) -> Manifest:
         """Decrypt a batch's manifest. Raises Rejected with E_NOT_FOUND, or E_COMMIT_MISMATCH if it was altered."""
-        sealed = self.sealed_manifest(batch_id)
+        return self.open_sealed(batch_id, self.sealed_manifest(batch_id))
+
+    def open_sealed(self, batch_id: bytes, sealed: bytes) -> Manifest:
+        """Decrypt a manifest from anywhere, such as a backup. Raises Rejected(E_COMMIT_MISMATCH)."""
         try:
             return open_manifest(sealed, batch_id, self._reader)
         except InvalidInput as error:

@@ -53,7 +53,9 @@ def scim_app(tables: Tables, base: str) -> Starlette:
         try:
             # A PATCH reads a resource and writes it in separate steps, so the writes of all servers take turns.
             async with tables.locks.hold("scim writes"):
-                return await trio.to_thread.run_sync(endpoints.answer, asked)
+                response = await trio.to_thread.run_sync(endpoints.answer, asked)
+            await trio.to_thread.run_sync(tables.redo_log.flush)  # A 404 also confirms a repeated deletion.
+            return response
         except (StoreError, Unavailable) as error:
             return unavailable_response(error)
 

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.store import restores
+from p2pledger.store.continuity import break_continuity
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.marker import require_known_schema
 from p2pledger.store.queues import place_of_item
@@ -147,9 +148,17 @@ def state_of(location: Location) -> tuple[int, bool]:
         return number, has_lost or restores.oldest_mark(connection) is not None
 
 
+def probe(location: Location) -> None:
+    """Commit a write to a store of the current format, without changing what it holds."""
+    with closing(driver_for(location).connect()) as connection:
+        connection.probe()
+
+
 def accept_restore(location: Location) -> None:
     """Stop counting a store as restored."""
     with restores.RevisionFile(location).counting(database_at(location).transaction(location.name)) as connection:
+        if restores.oldest_mark(connection) is not None:
+            break_continuity(connection, location)
         restores.remove_marks(connection)
 
 

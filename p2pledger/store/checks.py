@@ -1,5 +1,6 @@
 """Find out whether a folder's stores can be used and are set up safely, for `store status`, `doctor` and gateways."""
 
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
 _UNREACHABLE = (
     "check that the server runs and accepts writes, and that store.url, the password and its pg_hba.conf are right"
 )
+_NO_ROOM = "make room on the database's disk if it is full"
+_NO_WRITES = f"{_NO_ROOM}. If its standby is down, start it, or clear synchronous_standby_names until you have one"
 _SYNCHRONOUS = "set synchronous_standby_names on the primary and on each standby"
 _OWN_ROLE = "give each schema a role of its own, without rights to the others; 'p2pledger store roles' prints the SQL"
 
@@ -42,7 +45,7 @@ class StoreReport:
 
 
 def examine(folder: StoreFolder) -> StoreReport:
-    """Examine a folder's stores, without their keys and without changing them. Blocks, and raises nothing."""
+    """Examine a folder's stores, without their keys and without changing their rows. Blocks, and raises nothing."""
     database = str(folder.server or folder.main.file)
     try:
         return _examine(folder.checked(), database)
@@ -64,11 +67,18 @@ def _examine(folder: StoreFolder, database: str) -> StoreReport:
     if folder.server is None and not files:
         return StoreReport(database)
     from p2pledger.store import admin  # This loads SQLAlchemy, which a member without a database does not need.
+    from p2pledger.store.sql.schema import FORMAT
 
     status = None if folder.server is None else admin.server_status(folder.server)
     states = {one.name: admin.state_of(one) for one in (files or [folder.main])}
     number, is_restored = states.get(folder.main.name, (None, False))
     findings = [] if status is None else [*server_findings(status)]
+    if status is not None or (number == FORMAT and os.access(folder.main.file, os.W_OK)):
+        try:
+            admin.probe(folder.main)
+        except StoreError as error:
+            if status is not None or not isinstance(error, StoreUnavailable):  # A file's one writer may take long.
+                findings.insert(0, StoreFinding(str(error), _NO_ROOM if status is None else _NO_WRITES))
     if is_restored and folder.owner == "gateway":  # A home's is compared with the chain, and reported by `doctor`.
         reason = (
             "the gateway's database was restored from an older copy. Accesses, access details and subscriptions that "
@@ -87,14 +97,12 @@ def server_findings(status: "ServerStatus") -> Iterator[StoreFinding]:
         yield StoreFinding("the connection to the database has no TLS", f"turn on ssl on the server; {verify}")
     elif not status.is_verified and not status.is_local:
         yield StoreFinding("the database server's certificate is not verified", verify, is_fault=False)
-    if status.has_synchronous_standby and not status.standbys:
-        remedy = "start a standby, or clear synchronous_standby_names until you have one"
-        yield StoreFinding("the database waits for a standby, but none is connected, so all writes fail", remedy)
-    elif not status.has_synchronous_standby and (status.standbys or status.hosts > 1):
+    if not status.has_synchronous_standby and status.hosts > 1:
         yield StoreFinding("no standby of the database is synchronous, so a failover loses commits", _SYNCHRONOUS)
     elif not status.has_synchronous_standby:
         remedy = f"unless its storage is replicated, add a standby, and {_SYNCHRONOUS}"
-        yield StoreFinding("the database has no standby, so it is lost with its machine", remedy, is_fault=False)
+        reason = "the database has no standby that is synchronous, so the loss of its machine loses commits"
+        yield StoreFinding(reason, remedy, is_fault=False)
     if status.other_schemas:
         yield StoreFinding(f"this database role can also read the schema {', '.join(status.other_schemas)}", _OWN_ROLE)
     if status.reading_schemas:

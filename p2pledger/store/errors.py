@@ -1,14 +1,18 @@
-"""The ways in which a store fails for a while. Any other failure is a plain StoreError, or an UnusableStore."""
+"""The ways in which a store fails for a while. One that needs an operator is an UnusableStore."""
 
 from p2pledger.primitives.errors import StoreError, Unavailable
 
 
-class StoreUnavailable(StoreError, Unavailable):
+class DatabaseError(StoreError):
+    """A database has failed, as opposed to an object store or a file."""
+
+
+class StoreUnavailable(DatabaseError, Unavailable):
     """The store is busy or cannot be reached. The same call may succeed later."""
 
 
 class StoreUnreachable(StoreUnavailable):
-    """The database server does not answer, or is no longer the primary. The next call connects again."""
+    """The database server does not answer, or commits no writes. The next call connects again."""
 
 
 class CommitUnknown(StoreUnreachable):

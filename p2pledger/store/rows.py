@@ -104,6 +104,15 @@ class Rows:
         is_behind = RevisionFile(self._location).has_lost(self._connection)
         return restores.UNKNOWN_AGE if is_behind else restores.oldest_mark(self._connection)
 
+    def incarnation(self) -> bytes:
+        """Return a value that changes whenever the store may have gone back in time.
+
+        A server's changes with every restart, failover and loaded dump, whether or not anything was lost.
+        """
+        if self._location.server is None:
+            return repr(self.backup_mark()).encode()
+        return str(self._connection.run(self._connection.server_sql.incarnation)[0][0]).encode()
+
     def add_backup_mark(self, mark: BackupMark) -> None:
         """Note that this store has been restored."""
         raise AssertionError(_READ_ONLY)

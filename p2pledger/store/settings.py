@@ -89,6 +89,8 @@ class Location:
     """
     detects_restores: bool = False
     """Whether the store notices when it goes back in time (`restores.py`). Only one store in a schema can."""
+    bucket: tuple[str, str, str] | None = field(default=None, compare=False)
+    """The URL, endpoint and region of a bucket in which the store's owner keeps what must survive a rollback."""
 
     @property
     def name(self) -> str:

@@ -53,6 +53,17 @@ class Store:
         with self.reading() as rows:
             rows.has_any("")
 
+    def require_up(self) -> None:
+        """Like `check`, but a server must also have just committed a write. One that has not is StoreUnreachable."""
+        with self.connect() as connection:
+            connection.require_writes()
+        if not self.is_shared:
+            self.check()
+
+    def has_refused_within(self, seconds: float) -> bool:
+        """Return whether a server has recently refused one of this process's writes. This does no I/O."""
+        return self._database.has_refused_within(seconds)
+
     def get(self, table: str, name: bytes) -> bytes | None:
         """Return the value stored under a name, or None."""
         with self.connect() as connection:

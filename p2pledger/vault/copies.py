@@ -13,6 +13,7 @@ import trio
 
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16, NodeId
+from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.objects import ObjectStore, is_content
 from p2pledger.vault.possession import answer_from
 from p2pledger.vault.wire import (
@@ -78,6 +79,8 @@ class Copies:
                 return ProofsReply(tuple(answer_from(store, nonce, holder, name) for name in question.names))
             case DeleteObject():
                 store.delete(question.name)
+                if isinstance(store, BucketStore) and is_content(question.name):
+                    store.try_erasing_versions(question.name)  # No order follows when an erasure is repeated.
                 return Done()
             case _:
                 assert_never(question)

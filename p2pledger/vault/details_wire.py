@@ -89,3 +89,23 @@ class DetailsReply(Record, frozen=True, tag=100):
 
     details: tuple[AccessDetail, ...]
     total: U64
+
+
+class ListGaps(Record, frozen=True, tag=381):
+    """Ask for which periods a patient's details may be lost. Reply: GapsReply. Vaults of release 0.4.0 refuse it."""
+
+    pid: Bytes16
+
+
+class DetailGap(Record, frozen=True):
+    """A period whose details the custodian's database may have lost in a restore or a failover."""
+
+    since_ms: U64
+    """0 if the beginning is not known."""
+    until_ms: U64
+
+
+class GapsReply(Record, frozen=True, tag=381):
+    """The periods, oldest first."""
+
+    gaps: tuple[DetailGap, ...]

@@ -31,6 +31,7 @@ from p2pledger.vault.wire import (
     NAMES_MAX,
     DeleteObject,
     Done,
+    EraseCopies,
     GetObject,
     ListNames,
     NamesReply,
@@ -173,6 +174,20 @@ class Replicas:
             raise Unavailable(
                 f"not all holders confirmed the deletion, so copies may still be there: {'; '.join(sorted(failures))}"
             )
+
+    async def send_order(self, order: EraseCopies) -> list[str]:
+        """Send an erasure order to every holder, and return why some have not carried it out."""
+        failures: list[str] = []
+
+        async def at(holder: VaultAddress) -> None:
+            try:
+                async with self._open(holder) as connection:
+                    await connection.ask(order, Done)
+            except _FAULTS as error:
+                failures.append(_reason(holder, error))
+
+        await self._for_each_holder(at)
+        return sorted(failures)
 
     async def audit(self, names: Sequence[bytes], sample: int, unlisted: Sequence[bytes] = ()) -> list[Finding]:
         """Check that our own store and every holder have `sample` objects, chosen at random from `names`.

@@ -19,7 +19,7 @@ from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, NodeId
-from p2pledger.store.errors import StoreUnavailable
+from p2pledger.store.errors import DatabaseError
 from p2pledger.vault.wire import (
     MEMBER_FRAME_BYTES_MAX,
     QUESTION,
@@ -119,7 +119,7 @@ def vault_port(
                 return await handler(Caller(session.account, organisation, gateway), question)
         except trio.TooSlowError as error:
             raise Rejected(Code.E_BUSY, f"no answer within {WORK_S_MAX:g} s; try again later") from error
-        except StoreUnavailable as error:
+        except DatabaseError as error:
             _log.error("store_failed", error=str(error))
             raise Rejected(Code.E_UNAVAILABLE, "this vault's database is unavailable; try again later") from error
         except StoreError as error:

@@ -2,7 +2,8 @@
 
 The two look alike, but the volume's records come back, and hide whatever was written to the mount point meanwhile. So a
 folder that is seen as a mount point gets an empty marker file beside it, which stays visible without the volume. What
-the folder holds decides nothing: a mount point may still have the files from before the volume was added.
+the folder holds decides nothing: a mount point may still have the files from before the volume was added. A bind
+mount does not show as a mount point, and is recognised by its id (`store_ids.py`).
 """
 
 import os
@@ -12,6 +13,7 @@ from pathlib import Path
 
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.storage.files import put_private, sync_folder
+from p2pledger.vault import store_ids
 from p2pledger.vault.objects import DirectoryStore
 
 _SUFFIX = ".mounted"
@@ -27,6 +29,8 @@ def open_store(*folders: Path) -> DirectoryStore:
     except ConfigError as error:  # Operators give a mount point to root to protect it, which the advice would undo.
         raise ConfigError(f"{error}. But if that folder is a mount point without its volume, mount it") from error
     mark_volumes(*folders)
+    for folder in () if missing_volume(*folders) else folders:
+        store_ids.note_folder(folder)
     return store
 
 
@@ -40,19 +44,25 @@ def mark_volumes(*folders: Path) -> None:
 
 
 def missing_volume(*folders: Path) -> str:
-    """Say which of the folders is marked but not mounted, and what to do. Return an empty string if none is."""
+    """Say which of the folders lacks its volume, and what to do. Return an empty string if none is."""
     for folder in folders:
         if os.path.exists(marker := _marker_of(folder)) and not os.path.ismount(folder):
             return (
                 f"the volume of {folder} is not mounted; mount the volume. But if its records are lost, or have been "
                 f"moved off it, delete {marker} instead, and restart the vault service"
             )
+        if store_ids.is_bare_mount_point(folder):
+            return (
+                f"{folder} is empty, but has held a store; if its volume is not mounted, mount it. If its records are "
+                f"lost, delete {store_ids.register_of(folder)}, and restart the vault service"
+            )
     return ""
 
 
 def marked_volumes(*parents: Path) -> list[Path]:
-    """Return the marked folders directly below these."""
-    return sorted(marker.with_suffix("") for parent in parents for marker in parent.glob(f"*{_SUFFIX}"))
+    """Return the marked or registered folders directly below these."""
+    markers = (one for parent in parents for end in (_SUFFIX, store_ids.SUFFIX) for one in parent.glob(f"*{end}"))
+    return sorted({marker.with_suffix("") for marker in markers})
 
 
 @lru_cache  # Every call of a store asks.

@@ -76,6 +76,17 @@ class DeleteObject(Record, frozen=True, tag=6):
     name: Name
 
 
+class EraseCopies(Record, frozen=True, tag=380):
+    """Have a holder carry out an erasure. Reply: Done, or Failed(E_STATE) if it leaves that to its operator.
+
+    Vaults of release 0.4.0 refuse it as malformed.
+    """
+
+    erase_id: Bytes16
+    order: bytes
+    """The signed order, as `erase run --order-to` writes it."""
+
+
 class StandInTerms(Record, frozen=True, tag=70):
     """Ask the holder to act as a failover replica for the calling custodian, on these terms. Reply: TermsReply."""
 
@@ -115,7 +126,9 @@ class AskStandIn(Record, frozen=True, tag=73):
 Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """The requests with which custodians manage their replicas."""
-Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | FetchOwnPart | CustodianRequest
+Question: TypeAlias = (
+    FetchRecords | CopyQuestion | EraseCopies | Briefing | AskStandIn | FetchOwn | FetchOwnPart | CustodianRequest
+)
 
 
 class Failed(Record, frozen=True, tag=21):

@@ -9,7 +9,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
+from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.audit.leases import CheckedLease
@@ -20,6 +20,8 @@ vault_option = click.option(
     "--vault", metavar="HOST:PORT=NAME", help="For a patient: the custodian's vault service, which has the details."
 )
 _COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records", "proven"]
+_LEASE_MS_MAX = 320_000
+"""The longest lease that any chain allows, and the time that its last request may take."""
 _WHAT = {"search-type": "search", "history-instance": "history", "vread": "read"}
 
 
@@ -55,6 +57,8 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
     connection.session.show_all(rows, _COLUMNS)
     if vault is None:
         _warn_of_restores(connection, since_ms or 0)
+    else:
+        _warn_of_gaps(connection, connection.about(pid)[1], vault, since_ms or 0)
     _report(leases)
 
 
@@ -72,6 +76,32 @@ def _warn_of_restores(connection: Connection, since_ms: int) -> None:
                 say(f"warning: a restore has lost the details of the requests {period_of([one])}")
 
 
+def _warn_of_gaps(connection: Connection, pid: bytes, vault: str, since_ms: int) -> None:
+    import trio
+
+    from p2pledger.cli.records.vault import vault_address
+    from p2pledger.vault.connection import open_vault
+    from p2pledger.vault.details_wire import GapsReply, ListGaps
+
+    address, key, chain = vault_address(connection, vault), connection.persona().signing, connection.founding().chain
+
+    async def ask() -> GapsReply:
+        async with open_vault(address, key, chain) as opened:
+            return await opened.ask(ListGaps(pid), GapsReply)
+
+    try:
+        gaps = trio.run(ask).gaps
+    except (Rejected, Unavailable):
+        say("the custodian has not said whether a restore has lost details; earlier releases cannot")
+        return
+    for one in (one for one in gaps if one.until_ms >= since_ms):
+        say(f"warning: the custodian may have lost the details of requests {_period(one.since_ms, one.until_ms)}")
+
+
+def _period(since_ms: int, until_ms: int) -> str:
+    return f"between {moment(since_ms)} and {moment(until_ms)}" if since_ms else f"before {moment(until_ms)}"
+
+
 def _proven_lines(connection: Connection, pid: bytes | None) -> "tuple[LogLine, ...]":
     asking, patient = connection.about(pid)
     try:
@@ -83,6 +113,9 @@ def _proven_lines(connection: Connection, pid: bytes | None) -> "tuple[LogLine, 
 
 def _report(leases: "list[CheckedLease]") -> None:
     """Say what is proven. Raise ProofError if the custodian's list contradicts a close."""
+    for one in (one for one in leases if one.proof != "proven"):
+        until_ms = one.opening.time_ms + _LEASE_MS_MAX if one.close is None else one.close.time_ms
+        say(f"not proven complete: reads under line {one.opening.sequence}, {_period(one.opening.time_ms, until_ms)}")
     if wrong := [str(one.opening.sequence) for one in leases if one.proof == "mismatch"]:
         raise ProofError(
             f"the custodian's list is not the one that it fixed on the chain for line {', '.join(wrong)} of the access "

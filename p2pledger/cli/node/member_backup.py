@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from p2pledger.cli.common.connection import NODE_FORM, Connection, with_connecti
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.node.lines import make_node_check_lines
 from p2pledger.cli.services.running import require
-from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
+from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError
 
 if TYPE_CHECKING:
     from p2pledger.custodian.member_backup import BackupFolder
@@ -159,6 +160,7 @@ def drill(
 
     from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian import member_backup
+    from p2pledger.custodian.backup import Backups
     from p2pledger.custodian.restore_drill import check_restored
     from p2pledger.storage.files import make_folder
 
@@ -178,6 +180,9 @@ def drill(
     session.show(shown | {"database rows": found.rows})
     if problems:
         raise ProofError(f"this backup would not restore a working member: {'; '.join(problems)}. Back up again")
+    with suppress(ConfigError, OSError):  # A drill needs no home, and need not be run by its owner.
+        if (own := session.layout().vault_backups).is_dir():
+            Backups(own).note_drilled(source.vault_sets()[-1], source.root / "vault")
     say("The backup can be restored." if found.opened else "The backup can be restored. It has no records to open.")
 
 

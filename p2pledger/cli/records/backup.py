@@ -95,9 +95,12 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     again. If no node can tell which those are, run 'erase recheck' later.
     """
     from p2pledger.cli.records.erase import recheck_now
+    from p2pledger.custodian.store_places import StorePlace
 
     backups = _backups(connection)
-    files = backups.restore(_found(backups, set_id, folder), _store(connection))
+    found = _found(backups, set_id, folder)
+    StorePlace.own(connection.home()).accept_loss()
+    files = backups.restore(found, _store(connection))
     connection.session.show({"set": set_id, "files": files})
     say("if you have run 'record reseal' since this backup, run it again: the restore has undone it")
     try:

@@ -24,13 +24,16 @@ if TYPE_CHECKING:
     from p2pledger.primitives.ids import Bytes16
     from p2pledger.wallet.keyring import Patient
 
+_SERVICE_S_MAX = 24 * 3600.0
+"""How long a command waits while the vault service is erasing, which includes a whole backup."""
+
 
 @click.group(cls=CommandGroup)
 def erase() -> None:
     """Request, decide, carry out and certify erasures.
 
-    The patient runs 'request'. The custodian runs 'decide', 'run' and 'certify'. Each organisation that holds copies
-    runs 'replica' and 'certify'.
+    The patient runs 'request'. The custodian runs 'decide'. With vault.auto_erase, the vault services do the rest.
+    Otherwise the custodian runs 'run' and 'certify', and each holder of copies runs 'replica' and 'certify'.
     """
 
 
@@ -52,21 +55,19 @@ erase.add_command(decide)
 def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool, accept_loss: bool) -> None:
     """Delete the records of an accepted ERASURE from this home's vault and backups.
 
-    If the command is interrupted, run it again. Deleted data stays in the free pages of the node's stores until they
-    are compacted, so either use --compact or run 'p2pledger node compact' later.
+    If the command is interrupted, run it again. It succeeds if the records are already deleted.
     """
     import trio
 
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.identities.guardian import cards_in
     from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.erasure import carry_out, proven_erasure, sign_order
+    from p2pledger.custodian.erasure import carry_out, proven_erasure
     from p2pledger.custodian.erasure_recheck import LOCK
     from p2pledger.custodian.erasure_replicas import prepare_order, require_batches
     from p2pledger.custodian.ingest.commit import patient_of
     from p2pledger.custodian.service.database import open_locks
-    from p2pledger.node.home.home import write_new
-    from p2pledger.primitives.codec import encode
+    from p2pledger.custodian.store_places import StorePlace
 
     organisation = connection.organisation()
 
@@ -81,6 +82,9 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
         )
     if asked.status == "refused":
         raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
+    place = StorePlace.own(connection.home())
+    if accept_loss:
+        place.accept_loss()
     context = _erasure_context(connection)
     backups = context.backups.sets()
     batches, lost = _batches_of(connection, asked, accept_loss)
@@ -88,9 +92,10 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     async def delete() -> None:
         replicas = replicas_of(connection.home(), context.vault)
         if context.papers.report(erase_id) is None or order_to is not None:  # A signed order names the manifests.
+            place.require_present()
             await require_batches(batches, context.vault, replicas, lost)
-        await prepare_order(asked, context, replicas)
-        async with open_locks(connection.home()).hold(LOCK):
+            await prepare_order(asked, context, replicas)
+        async with open_locks(connection.home()).hold(LOCK, wait_s=_SERVICE_S_MAX):
             steps = carry_out(asked, context, patient, now_ms())
             while step := await trio.to_thread.run_sync(next, steps, ""):  # A lost lock stops it between two steps.
                 say(f"done: {step}")
@@ -100,17 +105,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     finally:  # It may stop after this machine's backups, and a repetition would find them unchanged.
         if {one.set_id for one in backups} - {one.set_id for one in context.backups.sets()}:
             say("the vault in all tapes and off-site copies of your backups is unreadable now: copy the backup again")
-    order = context.papers.order(erase_id)
-    if order is not None:
-        _erase_copies(connection, context, order)
-    if order_to is not None:
-        if order is None:
-            raise InvalidInput(
-                f"cannot write the order: erasure {erase_id.hex()} is already certified here, and its order has been "
-                "deleted"
-            )
-        write_new(order_to, encode(sign_order(order, context.vault.store, context.chain, organisation.account)), 0o600)
-        say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
+    _pass_on(connection, context, asked, order_to)
     _show_report(connection, context.papers.report(erase_id))
     if cards_in(connection).of(asked.request.pid) is not None:
         say(
@@ -118,6 +113,28 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
             f"patient's last record, run: p2pledger wallet guardian spare-card {asked.request.pid.hex()} --delete"
         )
     _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
+
+
+def _pass_on(connection: Connection, context: "ErasureContext", asked: "Erasure", order_to: Path | None) -> None:
+    """Delete the copies at the replicas, and write the order for their holders."""
+    from p2pledger.custodian.erasure import sign_order
+    from p2pledger.node.home.home import write_new
+    from p2pledger.primitives.codec import encode
+
+    erase_id, organisation = asked.request.erase_id, connection.organisation()
+    order = context.papers.known_order(erase_id)
+    if asked.custodian not in asked.missing:
+        context.papers.finish(erase_id)
+    if order is not None and asked.missing:
+        _erase_copies(connection, context, order)
+    if order_to is not None:
+        if order is None:
+            raise InvalidInput(
+                f"cannot write the order: erasure {erase_id.hex()} was certified by an earlier release, which has "
+                "deleted it. List the holder in vault.replicas, so that the order can be worked out again"
+            )
+        write_new(order_to, encode(sign_order(order, context.vault.store, context.chain, organisation.account)), 0o600)
+        say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
 
 
 def _batches_of(connection: Connection, asked: "Erasure", accept_loss: bool) -> "tuple[list[Bytes16], set[str]]":
@@ -130,13 +147,10 @@ def _batches_of(connection: Connection, asked: "Erasure", accept_loss: bool) -> 
 
 
 def _compact(connection: Connection, following: str, is_now: bool) -> None:
-    """Compact the stores now, or remind the user to do it. Either way, print the next step in `following`."""
+    """Compact the stores if that was asked for, and print the next step in `following`."""
     from p2pledger.cli.node.compact import compacted_stores
 
-    if not is_now:
-        say(f"{following}; then run 'p2pledger node compact'")
-        return
-    for store in compacted_stores(connection.session):
+    for store in compacted_stores(connection.session) if is_now else ():
         say(f"done: {store['store']} compacted, {store['before']} bytes before, {store['after']} after")
     say(following)
 
@@ -154,16 +168,15 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.daemon import copies_of
     from p2pledger.custodian.erasure import (
-        EraseReport,
         account_of,
+        carry_out_at_holder,
         check_order,
-        erase_in_replica,
         proven_erasure,
         remains,
     )
     from p2pledger.custodian.erasure_replicas import require_mounted_copies
+    from p2pledger.custodian.store_places import StorePlace
     from p2pledger.node.home.home import read_bounded
-    from p2pledger.primitives.ids import Bytes16, Millis
     from p2pledger.vault.objects import is_content
 
     organisation = connection.organisation()
@@ -175,23 +188,24 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
     asked, account = connection.ask(organisation.account, work)
     chain = connection.founding().chain
     signed = check_order(read_bounded(order_file, 4 * 1024 * 1024), chain, account, asked)
-    order, papers = signed.order, _erasure_files(connection)
-    if not accept_loss:
+    papers, place = _erasure_files(connection), StorePlace(connection.home(), asked.custodian)
+    if accept_loss:
+        place.accept_loss()
+    else:
         require_mounted_copies(connection.home(), asked.custodian)
+    place.require_present()
     copies = copies_of(connection.home(), asked.custodian)
     if not any(map(is_content, copies.names())):
+        place.require_only_store()
         say(
             f"warning: {copies} has no records of this custodian. If your copies are on a volume that is not mounted, "
             "mount it and run this command again before you certify"
         )
-    steps = []
-    for step in erase_in_replica(signed, copies):
-        steps.append(step)
-        say(f"done: {step}")
-    assert not remains(order, [copies]), "the store still has objects that it deleted"
-    if papers.report(erase_id) is None:
-        holder = Bytes16(organisation.custodian.organisation)
-        papers.keep(EraseReport(Bytes16(erase_id), holder, len(order.names), tuple(steps), Millis(now_ms())))
+    holder = organisation.custodian.organisation
+    # Once all is done, an old order would only delete the manifests that a later erasure has written.
+    if holder in asked.missing or papers.report(erase_id) is None or remains(signed.order, [copies]):
+        carry_out_at_holder(signed, copies, papers, holder, now_ms())
+    say("done: replica")
     _show_report(connection, papers.report(erase_id))
     say(f"next: p2pledger erase certify {erase_id.hex()}")
 
@@ -202,15 +216,24 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
 def certify(connection: Connection, erase_id: bytes) -> None:
     """Certify on the chain that this organisation has deleted everything in ERASURE.
 
-    Run this after 'erase run' or 'erase replica'.
+    Run this after 'erase run' or 'erase replica'. It checks the store once more, and succeeds if the chain already
+    has the certificate.
     """
+    import trio
+
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.custodian.erasure import certify as sign
+    from p2pledger.custodian.service.erasure_letters import erasure_of
 
     papers = _erasure_files(connection)
-    account = connection.organisation().account
+    account, own = connection.organisation().account, connection.home().card.organisation
 
     async def work(ledger: "LedgerClient") -> "Receipt | None":
+        if any(one.holder == own for one in (await erasure_of(ledger, erase_id)).certified):
+            papers.finish(erase_id)
+            return None
+        if papers.report(erase_id) is not None and (order := papers.known_order(erase_id)) is not None:
+            await trio.to_thread.run_sync(_require_erased, connection, order)
         return await sign(ledger, papers, erase_id)
 
     receipt = connection.ask(account, work)
@@ -218,6 +241,17 @@ def certify(connection: Connection, erase_id: bytes) -> None:
         say("this certificate is already on the chain")
     else:
         show_receipt(connection, receipt.executed)
+
+
+def _require_erased(connection: Connection, order: "EraseOrder") -> None:
+    from p2pledger.custodian.daemon import copies_of, own_store
+    from p2pledger.custodian.erasure_service import require_still_erased
+    from p2pledger.custodian.store_places import StorePlace
+
+    home = connection.home()
+    StorePlace(home, order.custodian).require_present()
+    is_own = order.custodian == home.card.organisation
+    require_still_erased(order, own_store(home) if is_own else copies_of(home, order.custodian))
 
 
 @erase.command("recheck")
@@ -262,6 +296,7 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
     """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.i18n import ENGLISH
 
     if connection.wallet_file is not None and pid is None:
         pid = connection.persona().did
@@ -271,6 +306,8 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
             for one in erasures_of(connection, pid)
         ]
         show_translated(connection, explainer.language, told, ["erasure", "when", "who", "what", "now"])
+        if told:
+            say(explainer.language.say("records.remains"))
         return
     cards = connection.members()
     rows = [
@@ -287,6 +324,8 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
         for one in erasures_of(connection, pid)
     ]
     connection.session.show_all(rows, ["erasure", "asked by", "records", "due", "status", "now"])
+    if rows and connection.wallet_file is not None:
+        say(ENGLISH.say("records.remains"))
 
 
 @erase.command("holder")

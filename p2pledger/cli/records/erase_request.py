@@ -158,7 +158,7 @@ def decide(
         connection.ask(connection.organisation().account, partial(register_replica_holders, connection))
         further = decider.accept(opened, staying, basis, reason)
     letters.forget(erase_id)
-    _say_next_steps(erase_id, further)
+    _say_next_steps(connection, erase_id, further)
 
 
 def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None) -> "EraseLetter":
@@ -181,7 +181,12 @@ def _decider(connection: Connection) -> "ErasureDecider":
     return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(_all_erasures, connection))
 
 
-def _say_next_steps(erase_id: bytes, further: "Sequence[EraseLetter]") -> None:
+def _say_next_steps(connection: Connection, erase_id: bytes, further: "Sequence[EraseLetter]") -> None:
+    if connection.home().config.vault.auto_erase:
+        say(
+            "the vault service now deletes the records and certifies that; 'p2pledger erase status' shows how far it is"
+        )
+        return
     if not further:
         say(f"next: p2pledger erase run {erase_id.hex()}")
         return

@@ -239,7 +239,10 @@ def repair(connection: Connection, restore: bool) -> None:
     """
     from p2pledger.custodian.daemon import committed_batches, require_fresh_state
     from p2pledger.custodian.repair import nothing_erased, proven_erased, repair_vault
+    from p2pledger.custodian.store_places import StorePlace
 
+    if restore:
+        StorePlace.own(connection.home()).accept_loss()
     organisation, ours = connection.organisation(), home_vault(connection, connection.home())
     home, replicas = connection.home(), _replicas(connection)
 

@@ -6,10 +6,20 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.audit.access_details import for_patient
+from p2pledger.custodian.restore_comparison import restores_of
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import StoreError
-from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail, DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.details_wire import (
+    DETAILS_BYTES,
+    AccessDetail,
+    DetailGap,
+    DetailsReply,
+    GapsReply,
+    KeepDetails,
+    ListDetails,
+    ListGaps,
+)
 from p2pledger.vault.wire import Done
 
 _DETAILS, _COUNTS, _RECEIVED = "access details", "access detail counts", "access details received"
@@ -21,11 +31,15 @@ class AccessDetails:
 
     tables: Tables
 
-    async def answer(self, request: KeepDetails | ListDetails, *, is_for_patient: bool) -> Done | DetailsReply:
+    async def answer(
+        self, request: KeepDetails | ListDetails | ListGaps, *, is_for_patient: bool
+    ) -> Done | DetailsReply | GapsReply:
         """Handle a request that the dispatcher has authorised."""
         if isinstance(request, KeepDetails):
             await trio.to_thread.run_sync(self.keep, request.details)
             return Done()
+        if isinstance(request, ListGaps):
+            return GapsReply(await trio.to_thread.run_sync(self.gaps))
         page = await trio.to_thread.run_sync(self.page, request.pid, request.start)
         return DetailsReply(tuple(map(for_patient, page.details)), page.total) if is_for_patient else page
 
@@ -52,6 +66,13 @@ class AccessDetails:
                 found.append(decode(AccessDetail, data, ROW_BYTES_MAX))
                 size += len(data)
         return DetailsReply(tuple(found), total)
+
+    def gaps(self) -> tuple[DetailGap, ...]:
+        """Return the periods for which any patient's details may be lost."""
+        with self.tables.reading() as rows:  # This comes first, because a comparison turns the mark into a restore.
+            mark = rows.backup_mark()
+        newest = () if mark is None else (DetailGap(mark.time_ms, self.tables.now_ms()),)
+        return (*(DetailGap(one.since_ms, one.until_ms) for one in restores_of(self.tables)), *newest)
 
     def of(self, pid: bytes) -> list[AccessDetail]:
         """Return all access details recorded for a patient, in the order in which they arrived."""

@@ -2,13 +2,14 @@
 entry has at most one, and requests to correct a record.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.privacy_wire import Complaint, ComplaintAnswer, LineRef
@@ -59,6 +60,22 @@ class Complaints:
         """Close a request for a correction, like `answer`."""
         with self.tables.transaction() as rows:
             _close(rows, Correction, pid, pid + request_id, answer)
+
+    def erase_corrections(self, pid: bytes, is_erased: Callable[[RecordRef], bool]) -> None:
+        """Delete the requests about erased records, which have their titles and may quote them."""
+        if self.tables.get(_CORRECTION_IDS, pid) is None:
+            return
+        with self.tables.transaction() as rows:
+            for request_id in _correction_ids(rows, pid):
+                found = _get(rows, Correction, pid + request_id)
+                if found is None or (ref := found.request.record.stored) is None or not is_erased(ref):
+                    continue
+                rows.delete(_CORRECTIONS, [pid + request_id])
+                for author in {pid, _author(pid, found)}:
+                    left = tuple(one for one in _correction_ids(rows, author) if one != request_id)
+                    rows.put(_CORRECTION_IDS, {author: encode(left)})
+                if found.answer is None:
+                    _count_open(rows, _author(pid, found), -1)
 
     def about(self, lines: Iterable[LineRef]) -> list[Complaint | None]:
         """Return the complaint about each log entry, or None."""

@@ -5,10 +5,12 @@ rows. It is the file `office.db`, unless the home's `store.url` names a server.
 """
 
 import os
+from dataclasses import replace
 from functools import cached_property
 from hashlib import blake2b
 from pathlib import Path
 
+from p2pledger.custodian.redo_log import RedoLog
 from p2pledger.node.home.home import Home, Layout
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.codec import encode
@@ -22,12 +24,14 @@ from p2pledger.store.outages import CopiedStore
 from p2pledger.store.rows import Rows
 from p2pledger.store.settings import Location, Server
 from p2pledger.store.store import Store
+from p2pledger.vault.bucket import BucketStore
 from p2pledger.wallet.keyring import Custodian
 
 __all__ = [
     "ROW_BYTES_MAX",
     "Rows",
     "Tables",
+    "bucket_of",
     "custodian_of",
     "office_location",
     "open_locks",
@@ -67,10 +71,21 @@ class Tables(CopiedStore):
         """The spool: a store for what only this machine knows. Its file is created when it is first used."""
         return Store(Location(Layout(self.location.file.parent).spool, journal="wal"), self.keys)
 
+    @cached_property
+    def redo_log(self) -> RedoLog:
+        """The changes that no rollback may undo."""
+        return RedoLog(self)
+
 
 def custodian_of(home: Home) -> Custodian:
     """Return the secrets of a home's organisation. Raises ConfigError."""
     return Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
+
+
+def bucket_of(home: Home) -> BucketStore | None:
+    """Return the bucket with a home's records, or None if they are in its folder. Raises ConfigError."""
+    vault = home.config.vault
+    return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region) if vault.store else None
 
 
 def server_of(home: Home) -> Server | None:
@@ -83,7 +98,9 @@ def server_of(home: Home) -> Server | None:
 
 def office_location(home: Home) -> Location:
     """Return where a home's custodian service has its store. Raises ConfigError."""
-    return service_stores(home).checked().main
+    vault = home.config.vault
+    bucket = (vault.store, vault.s3_endpoint, vault.s3_region) if vault.store else None
+    return replace(service_stores(home).checked().main, bucket=bucket)
 
 
 def open_tables(home: Home, custodian: Custodian) -> Tables:

@@ -105,7 +105,7 @@ from p2pledger.vault.custodian_wire import (
     TakeFilePart,
     TakeIn,
 )
-from p2pledger.vault.details_wire import KeepDetails, ListDetails
+from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps
 from p2pledger.vault.discovery_wire import DiscoveryRequest, FindChart, KeepEmergencyNote, ReadEmergencyNote
 from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
@@ -301,7 +301,7 @@ class CustodianDispatcher:
                 return Done()
             case ListSlips():
                 return SlipsReply(await self._reasons.of(request.pid))
-            case KeepDetails() | ListDetails():
+            case KeepDetails() | ListDetails() | ListGaps():
                 return await self._details.answer(request, is_for_patient=caller.gateway not in self._own)
             case PrepareOpening() | OpenSummary() | ShowSummary():
                 return await self.summaries.answer(request)

@@ -13,7 +13,7 @@ from p2pledger.primitives.codec import Shape, decode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault import custodian_wire as wire
-from p2pledger.vault.details_wire import KeepDetails, ListDetails
+from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps
 from p2pledger.vault.discovery_wire import FindChart, KeepEmergencyNote, ReadEmergencyNote
 from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
@@ -115,6 +115,7 @@ _TABLE = (
     # The log
     (KeepDetails, OWN, FAILS),
     (ListDetails, OWN | PATIENT | MERGED, FAILS),
+    (ListGaps, OWN | PATIENT | MERGED, FAILS),
     (wire.AskNode | wire.ListSlips | PatientPrivacyRequest, OWN | PATIENT, FAILS),
 )
 RULES: dict[object, RequestRule] = {

@@ -9,7 +9,7 @@ from typing import Literal, get_args
 
 from p2pledger.custodian.emergency.journal import Journal
 from p2pledger.custodian.service.database import Tables
-from p2pledger.store.errors import StoreUnavailable
+from p2pledger.store.errors import DatabaseError
 
 Kind = Literal["access scopes", "emergency reasons", "emergency searches"]
 Writer = Callable[[bytes], None]
@@ -19,9 +19,7 @@ def write_or_spool(tables: Tables, kind: Kind, item: bytes, write: Writer) -> No
     """Durably keep an item: by `write`, or else in the spool."""
     try:
         write(item)
-    except StoreUnavailable:
-        if not tables.is_shared:
-            raise
+    except DatabaseError:
         tables.local.queue(kind).append([item])
 
 

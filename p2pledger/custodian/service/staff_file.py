@@ -78,7 +78,7 @@ class StaffFiles:
 def staff_files(path: Path, tables: Tables) -> OperatorFiles:
     """Return the staff list at `path` and its rules, as files that several machines may share."""
     paths = {_LIST_FILE: path, RULES_FILE: path.with_name(RULES_FILE)}
-    return OperatorFiles(tables, tables.local, FileGroup("staff list", paths.keys, paths.__getitem__))
+    return OperatorFiles(tables, tables.local, FileGroup("staff list", paths.keys, paths.__getitem__), tables.redo_log)
 
 
 _rules = lru_cache(maxsize=2)(read_rules)

@@ -2,6 +2,7 @@
 
 The SCIM server writes them. Every process that reads the staff list keeps the few attributes that decide about access
 in memory, and follows the changes through a short log of revisions. The whole documents are only for the SCIM server.
+Every change also goes to the redo log, so that no rollback of the database undoes it.
 """
 
 import secrets
@@ -14,6 +15,7 @@ from hmac import compare_digest
 from threading import Lock
 from typing import TypeAlias
 
+from p2pledger.custodian.redo_log import RedoLog, change_rows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.service.staff_rows import PersonIds, StaffRow, folded_subject
 from p2pledger.custodian.service.staff_rules import StaffRules
@@ -25,6 +27,7 @@ from p2pledger.primitives.errors import StoreError
 FORMAT = 1
 STATE, ENTRIES, DOCUMENTS = "scim state", "scim entries", "scim documents"
 _FORMAT, _CHANGES, _TOKENS = b"format", b"changes", b"tokens"
+TOKENS_SUBJECT = "scim tokens"
 _CHANGES_MAX = 256
 """A process that has missed more changes than this reads all entries again."""
 
@@ -112,6 +115,7 @@ class PushedChanges:
 
     before: PushedStaff
     _rows: Rows
+    _redo_log: RedoLog
     ids: list[str] = field(default_factory=list)
 
     def document(self, key: str) -> bytes | None:
@@ -121,11 +125,11 @@ class PushedChanges:
     def put(self, key: str, entry: Entry | None, document: bytes | None) -> None:
         """Replace a resource's entry and its document. None deletes either."""
         self.ids.append(key)
-        for table, value in ((ENTRIES, None if entry is None else encode(entry)), (DOCUMENTS, document)):
-            if value is None:
-                self._rows.delete(table, [key.encode()])
-            else:
-                self._rows.put(table, {key.encode(): value})
+        name = key.encode()
+        changes = [(ENTRIES, name, None if entry is None else encode(entry)), (DOCUMENTS, name, document)]
+        change_rows(self._rows, changes)
+        unknown_revision = encode((_Change(secrets.token_bytes(16), ()),))  # Every process then reads all again.
+        self._redo_log.add(self._rows, f"scim resource {key}", [*changes, (STATE, _CHANGES, unknown_revision)])
 
 
 class PushedStore:
@@ -135,7 +139,11 @@ class PushedStore:
         self._known, self._lock = PushedStaff(), Lock()
 
     def current(self, tables: Tables) -> PushedStaff:
-        """Return the users and groups as they are now. This costs two rows if nothing has changed."""
+        """Return the users and groups as they are now. This costs three queries if nothing has changed."""
+        tables.redo_log.recover()
+        return self._stored(tables)
+
+    def _stored(self, tables: Tables) -> PushedStaff:
         with self._lock:
             with tables.reading() as rows:
                 changes = _changes(rows)
@@ -158,21 +166,24 @@ class PushedStore:
 
     @contextmanager
     def changing(self, tables: Tables) -> Iterator[PushedChanges]:
-        """Change resources in one transaction, which is durable when the block ends."""
+        """Change resources in one transaction, which is durable when the block ends. Then flush the redo log."""
         self.current(tables)  # The first read is slow, and must not keep other writers waiting.
         with tables.transaction() as rows:
-            made = PushedChanges(self.current(tables), rows)
+            made = PushedChanges(self._stored(tables), rows, tables.redo_log)
             yield made
             changes = (*_changes(rows), _Change(secrets.token_bytes(16), tuple(made.ids)))
             rows.put(STATE, {_FORMAT: encode(FORMAT), _CHANGES: encode(changes[-_CHANGES_MAX:])})
 
     def clear(self, tables: Tables) -> None:
         """Forget all users and groups, including the deleted users, and the tokens."""
+        self.current(tables)
         with tables.transaction() as rows:
-            keys = [key.encode() for key in self.current(tables).entries]
-            rows.delete(ENTRIES, keys)
-            rows.delete(DOCUMENTS, keys)
+            made = PushedChanges(self._stored(tables), rows, tables.redo_log)
+            for key in made.before.entries:
+                made.put(key, None, None)
             rows.delete(STATE, [_CHANGES, _TOKENS])
+            tables.redo_log.add(rows, TOKENS_SUBJECT, [(STATE, _TOKENS, None)])
+        tables.redo_log.flush()
 
 
 def _changes(rows: Rows) -> tuple[_Change, ...]:
@@ -189,20 +200,25 @@ def _state(rows: Rows, name: bytes) -> bytes | None:
 def issue_token(tables: Tables, kept: int = 0) -> str:
     """Return a new bearer token for the provider. Only the newest `kept` of the earlier tokens stay valid."""
     token = secrets.token_urlsafe(32)
+    tables.redo_log.recover_fully()  # If the bucket is down, this fails before the present token has ended.
     with tables.transaction() as rows:
         hashes = (sha256(token.encode()), *_token_hashes(rows)[:kept])
         rows.put(STATE, {_FORMAT: encode(FORMAT), _TOKENS: encode(hashes)})
+        tables.redo_log.add(rows, TOKENS_SUBJECT, [(STATE, _TOKENS, encode(hashes))])
+    tables.redo_log.flush()
     return token
 
 
 def has_token(tables: Tables) -> bool:
     """Return whether a token has been issued."""
+    tables.redo_log.recover()
     with tables.reading() as rows:
         return bool(_token_hashes(rows))
 
 
 def is_valid_token(tables: Tables, token: str) -> bool:
     """Return whether the provider may use this bearer token."""
+    tables.redo_log.recover()
     with tables.reading() as rows:
         return any(compare_digest(one, sha256(token.encode())) for one in _token_hashes(rows))
 

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import compress
 
 import structlog
 import trio
@@ -79,14 +80,23 @@ class DetailQueue:
             due = [one for one in answers if not one.is_kept and self._belongs_in(store, one)]
             try:
                 accepted = await self._stores.attempt(store, partial(_append, due)) if due else []
+                self.chains.note_stored(detail for one in compress(due, accepted) for detail in one.details)
                 problem = "the request outlasted its lease, which is being closed"
             except StoreError as error:
+                self.chains.note_unknown(detail for one in due for detail in one.details)
                 accepted, problem = [False] * len(due), str(error)
             for answer, is_kept in zip(due, accepted, strict=True):
                 answer.is_kept, answer.problem = is_kept, problem
 
     def _belongs_in(self, store: Store, answer: _Answer) -> bool:
         return all(self.chains.store_of(lease_id) is store for lease_id in answer.leases)
+
+    async def seal(self, leases: Sequence[chains.OpenLease], store: Store) -> None:
+        """End leases, and vouch for those whose answers this process has given."""
+        await self._stores.run(store, lambda _: store.queue(DETAILS).seal([one.access_id for one in leases]))
+        async with Turn(self._writing):  # After the write that is under way, these leases get no more answers.
+            witness = self.chains.witness(leases)
+        await self._stores.run(store, partial(chains.seal, leases, witness=witness))
 
     async def send(self) -> None:
         """Deliver the details that are waiting. Errors of the custodian service propagate."""

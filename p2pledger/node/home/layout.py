@@ -176,6 +176,11 @@ class Layout:
         return self.root / "vault"
 
     @property
+    def bucket_ids(self) -> Path:
+        """The ids of the stores that `vault.store` has led to (`vault/store_ids.py`)."""
+        return self.root / "bucket.ids"
+
+    @property
     def vault_backups(self) -> Path:
         """The keys of the vault's backup sets (`custodian/backup.py`)."""
         return self.root / "vault-backups"

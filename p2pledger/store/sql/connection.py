@@ -62,6 +62,14 @@ class Connection(ABC):
         """Begin a transaction that only reads, and sees no later commit."""
 
     @abstractmethod
+    def probe(self) -> None:
+        """Commit a write that needs room on the disk and leaves nothing behind. No transaction may be under way."""
+
+    @abstractmethod
+    def require_writes(self) -> None:
+        """Raise StoreUnreachable unless a server is up (`write_gate.py`). A file has no outages to wait out."""
+
+    @abstractmethod
     def take_turn(self, turn: str) -> None:
         """Wait briefly for the transactions that have taken this turn, and keep it until this one ends."""
 
@@ -100,3 +108,6 @@ class Driver(Protocol):
 
     def require_no_outage_since(self, began_s: float) -> None:
         """Raise StoreUnreachable if the database has failed since this monotonic time, and has not answered again."""
+
+    def last_refusal_s(self) -> float:
+        """Return the monotonic time at which a server last refused a real write."""

@@ -67,6 +67,10 @@ class Database:
             with _ending(connection):
                 yield connection
 
+    def has_refused_within(self, seconds: float) -> bool:
+        """Return whether a server has recently refused one of this process's writes. This does no I/O."""
+        return time.monotonic() - self._driver.last_refusal_s() < seconds
+
     def close_idle(self) -> None:
         """Close the connections that are not in use. Later calls open new ones."""
         _close_idle(self._pools)

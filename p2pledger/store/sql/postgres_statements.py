@@ -47,6 +47,24 @@ WHERE kind = %(kind)s::text AND name = %(needed)s
 FOR KEY SHARE
 RETURNING id
 """
+# A probe is one message, so a client that freezes holds nothing. It leaves no row, and does not take a store's write
+# lock. Its own lock lets a dead standby strand only one probe: a commit that waits keeps its locks.
+WRITE_PROBE = """
+SELECT pg_advisory_xact_lock(hashtextextended(current_schema() || ' is probed', 0));
+INSERT INTO entries (name, kind, value) VALUES ('', '', '');
+DELETE FROM entries WHERE name = '' AND kind = '';
+INSERT INTO items (id, kind, group_key, value) VALUES (0, '', '', '');
+DELETE FROM items WHERE id = 0;
+"""
+# On a full disk, small rows still fit into pages that have room. A new table needs new blocks, here about 350 KiB.
+ROOM_PROBE = """
+DO $$ BEGIN
+    IF has_database_privilege(current_database(), 'TEMPORARY') THEN
+        SET LOCAL temp_tablespaces = '';
+        CREATE TEMPORARY TABLE room_probe ON COMMIT DROP AS SELECT generate_series(1, 10000);
+    END IF;
+END $$;
+"""
 _STATUS = """
 WITH other AS (
     SELECT nspname::text AS name, relnamespace AS schema, relowner AS owner
@@ -75,6 +93,12 @@ _PUT_REVISION = """
 INSERT INTO revision (writer, number, written_by) VALUES (%(writer)s, %(number)s, txid_current() & 4294967295)
 ON CONFLICT (writer) DO UPDATE SET number = excluded.number, written_by = excluded.written_by
 """
+_INCARNATION = "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', pg_relation_filenode('entries'))"
+_SIGHTING = f"""
+{_INCARNATION}, pg_relation_filenode('entries'),
+    (pg_current_wal_flush_lsn() - '0/0')::bigint, coalesce(pg_last_wal_replay_lsn() - '0/0', 0)::bigint,
+    current_setting('synchronous_standby_names') <> '' AND (SELECT count(*) FROM pg_stat_replication) = 1
+"""  # noqa: S608 - a constant
 _USE_KEY = "hashtextextended(current_schema() || ' is in use', 0)"
 """The advisory lock that every service's connection holds shared, and a move exclusively."""
 _USERS = f"""
@@ -90,6 +114,8 @@ class PostgresStatements(Statements):
     append_one = Statement(_APPEND_ONE, is_change=True)
     server_status = Statement(_STATUS, is_change=False, constants={"table": FORMAT_TABLE})
     newest_revision = Statement(_NEWEST_REVISION, is_change=False)
+    incarnation = Statement(_INCARNATION, is_change=False)
+    sighting = Statement(_SIGHTING, is_change=False)
     put_revision = Statement(_PUT_REVISION, is_change=True)
     share_schema = Statement(f"SELECT pg_try_advisory_lock_shared({_USE_KEY})", is_change=False)
     own_schema = Statement(f"SELECT pg_try_advisory_lock({_USE_KEY})", is_change=False)

@@ -4,6 +4,7 @@ The file is created, and upgraded from an earlier format, when it is opened.
 """
 
 import json
+import math
 import os
 import sqlite3
 import time
@@ -19,7 +20,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import sqlite
 
 from p2pledger.primitives.errors import StoreError, UnusableStore
-from p2pledger.store.errors import StoreUnavailable
+from p2pledger.store.errors import DatabaseError, StoreUnavailable
 from p2pledger.store.files import is_moved
 from p2pledger.store.folder_lock import FolderLock, shared_lock
 from p2pledger.store.settings import Location
@@ -87,6 +88,9 @@ class SqliteDriver:
     def upgrade(self) -> int:
         with closing(self.connect()) as connection:
             return self._upgrade(connection)
+
+    def last_refusal_s(self) -> float:
+        return -math.inf
 
     def require_no_outage_since(self, began_s: float) -> None:
         """Do nothing, because a file has no outages."""
@@ -203,6 +207,15 @@ class SqliteConnection(Connection):
         self.has_changed = False
         self._command("BEGIN")
 
+    def probe(self) -> None:
+        self.begin(None)
+        self.run(Statement("INSERT INTO entries (name, kind, value) VALUES (x'', '', zeroblob(16384))", is_change=True))
+        self.run(Statement("DELETE FROM entries WHERE name = x''", is_change=True))
+        self.commit()
+
+    def require_writes(self) -> None:
+        pass
+
     def take_turn(self, turn: str) -> None:
         """Do nothing, because a transaction has the whole file to itself."""
 
@@ -245,7 +258,7 @@ class SqliteConnection(Connection):
     def _failure(self, error: sqlite3.Error) -> StoreError:
         self.has_failed = True
         is_busy = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
-        return (StoreUnavailable if is_busy else StoreError)(f"{self._path}: {error}")
+        return (StoreUnavailable if is_busy else DatabaseError)(f"{self._path}: {error}")
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:

@@ -21,6 +21,7 @@ from p2pledger.health_wire.api import GetState
 from p2pledger.node.home.home import Home
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, owner_of
 from p2pledger.records.vault import Vault
+from p2pledger.rules import KNOWN
 from tests.unit.cli.town import Town, TownNode, run, said, town_in
 
 pytestmark = pytest.mark.slow
@@ -89,8 +90,8 @@ class Hospital:
 
 
 @pytest.fixture
-def hospital(tmp_path, monkeypatch):
-    with town_in(tmp_path, monkeypatch) as town:
+def hospital(tmp_path, monkeypatch, request):
+    with town_in(tmp_path, monkeypatch, KNOWN[getattr(request, "param", 1)]) as town:
         patient, house = town.enrol("patient.wallet", "patient"), town.as_organisation()
         weights = [{"resourceType": "Observation", "id": one, "subject": {"reference": "Patient/p"}} for one in "ab"]
         bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in weights]}

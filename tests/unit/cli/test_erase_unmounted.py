@@ -87,6 +87,8 @@ def test_a_holder_refuses_a_bare_mount_point_and_is_warned_if_it_has_no_copies(c
         assert "has no records" in run(*replica).stderr, "as after the service has written to the mount point"
     assert "warning" not in run(*replica).stderr and not copies.has(gone)
     shutil.rmtree(folder)
+    assert "has replaced another store" in said(run(*replica, expect=75))
+    folder.with_suffix(".ids").unlink()
     assert "has no records" in run(*replica).stderr, "as after 'member restore'"
 
 

@@ -13,7 +13,7 @@ from p2pledger.store.admin import ServerStatus
 from p2pledger.store.checks import examine, server_findings
 from p2pledger.store.roles import roles_sql
 from p2pledger.store.settings import Server
-from tests.postgres import PostgresServer, wait_until
+from tests.postgres import PostgresServer
 from tests.unit.store.test_move import folder_at, opened
 
 SAFE = ServerStatus("15", True, 1, (), (), ("office",), is_encrypted=True, is_verified=True, is_local=False, hosts=2)
@@ -29,7 +29,7 @@ def said(findings):
     [
         (PLAIN, "wrong: the connection to the database has no TLS", "sslmode=verify-full"),
         ({"is_verified": False}, "note: the database server's certificate is not verified", "sslrootcert"),
-        (ASYNCHRONOUS | {"hosts": 1}, "wrong: no standby of the database is synchronous", "synchronous_standby_names"),
+        (ASYNCHRONOUS | {"hosts": 1}, "note: the database has no standby that is", "synchronous_standby_names"),
         (ASYNCHRONOUS | {"standbys": 0}, "wrong: no standby of the database is", "synchronous_standby_names"),
         (ASYNCHRONOUS | {"standbys": 0, "hosts": 1}, "note: the database has no standby", "add a standby"),
         ({"stores": ("gateway", "office")}, "wrong: a home and a gateway share this schema", "store roles"),
@@ -108,6 +108,7 @@ def test_tls_and_the_standby_of_a_real_server_are_seen(tmp_path):
         with primary.standby():
             assert examine(verified).findings == ()
             primary.configure(synchronous_standby_names="")
-            assert "a failover loses commits" in examine(verified).findings[0].reason
+            assert "loses commits" in examine(verified).findings[0].reason
             primary.configure(synchronous_standby_names="*")
-        wait_until(lambda: "none is connected" in str(examine(verified).findings), "the loss of the standby")
+        (finding,) = examine(folder_at(tmp_path, replace(server, timeout_s=2))).findings
+        assert finding.is_fault and "synchronous standby is down" in finding.reason

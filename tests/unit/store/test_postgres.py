@@ -4,6 +4,7 @@ import os
 import signal
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import replace
 from threading import Event
 
@@ -196,15 +197,21 @@ def test_a_store_outlasts_a_restart_a_silent_standby_and_a_failover_from_a_froze
             succeeds(lambda: store.put("cards", {b"ben": b"acknowledged"}))
             assert admin.server_status(location.server).has_synchronous_standby
 
-            standby.freeze()
             for write in (
                 lambda: store.queue("details").append([b"detail"]),
                 lambda: store.put("cards", {b"eve": b""}),
             ):
-                succeeds(store.check)
+                succeeds(store.require_up)
+                standby.freeze()
                 with pytest.raises(CommitUnknown):
                     write()
-            standby.thaw()
+                for _ in range(3):
+                    succeeds(store.check)
+                    with pytest.raises(StoreUnreachable, match="synchronous standby is down"):
+                        write()
+                stranded = primary.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+                assert stranded == [(2,)], "the first write and the first probe"
+                standby.thaw()
             wait_until(lambda: (calm.queue("details").count(), calm.count("cards")) == (1, 3), "the commits")
 
             succeeds(store.check)
@@ -237,3 +244,25 @@ def test_during_an_outage_only_one_thread_waits_for_the_server(on_server, monkey
         may_go_on.set()
         probe.result()
     store.check()
+
+
+def test_a_full_disk_is_an_outage_until_a_probe_commits_and_probes_leave_nothing(postgres, on_server):
+    store = Store(replace(on_server, server=postgres.new_store()), KEYS)
+    store.put("cards", {b"ann": b"card"})
+    with postgres.full_disk(store.location.server.schema):
+        for call in (lambda: store.put("cards", {b"ben": b""}), store.require_up, lambda: admin.probe(store.location)):
+            with pytest.raises(StoreUnreachable, match="No space left"):
+                call()
+        assert store.get("cards", b"ann") == b"card" and store.has_refused_within(600)
+    succeeds(lambda: store.put("cards", {b"ben": b""}))
+    with store.connect() as connection:
+        assert admin.count_all(connection) == 2
+
+
+@pytest.mark.parametrize(("mode", "is_round_robin"), [("session", 0), ("transaction", 0), ("transaction", 1)])
+def test_pgbouncer_is_refused_unless_it_pools_sessions(postgres, on_server, mode, is_round_robin):
+    with postgres.pooler(on_server.server, pool_mode=mode, server_round_robin=is_round_robin) as url:
+        refusal = nullcontext() if mode == "session" else pytest.raises(UnusableStore, match="transaction mode")
+        with refusal:
+            with_server(on_server, url=url).put("cards", {b"ann": b"card"})
+    assert Store(on_server, KEYS).count("cards") == (mode == "session")

@@ -1,5 +1,6 @@
 """A vault in a bucket, against a real S3-compatible server: spoiled, refused, gone."""
 
+import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -8,6 +9,7 @@ import pytest
 
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
+from p2pledger.vault import bucket
 from p2pledger.vault.bucket import BucketStore
 from tests.s3 import BUCKET, S3, serving
 
@@ -75,3 +77,18 @@ def test_a_server_that_refuses_or_is_gone_is_a_store_error(s3: S3, monkeypatch: 
 def test_an_address_that_cannot_be_meant_is_refused(url: str, endpoint: str, words: str) -> None:
     with pytest.raises(ConfigError, match=words):
         BucketStore.at(url, endpoint, "us-east-1")
+
+
+@pytest.mark.slow
+def test_a_frozen_bucket_is_named_and_then_not_waited_for(s3: S3, monkeypatch: pytest.MonkeyPatch) -> None:
+    working = BucketStore.at(f"s3://{BUCKET}/vault", s3.endpoint, "us-east-1")
+    assert not working.keeps_versions()
+    monkeypatch.setattr(bucket, "SILENCE_S", 1)
+    monkeypatch.setattr(bucket, "_frozen_until_s", {})
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        where = f"s3://{BUCKET}/vault", f"http://127.0.0.1:{silent.getsockname()[1]}", "us-east-1"
+        with pytest.raises(StoreError, match="the bucket does not answer: "):
+            BucketStore.at(*where).probe()
+        with pytest.raises(StoreError, match=r"the bucket does not answer$"):
+            BucketStore.at(*where).put(NAME, DATA)
+    working.probe()

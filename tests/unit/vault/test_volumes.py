@@ -97,9 +97,19 @@ def test_a_store_that_was_opened_without_its_volume_starts_on_a_new_one(tmp_path
         assert list(store.names()) == [BATCH]
 
 
-def test_a_plain_folder_gets_no_marker(tmp_path):
-    open_store(tmp_path / "vault").put(NAME, DATA)
-    assert [path.name for path in tmp_path.iterdir()] == ["vault"]
+def test_a_bind_mount_is_missed_by_its_id(tmp_path):
+    folder, volume = tmp_path / "vault", tmp_path / "volume"
+    (running := open_store(folder)).put(NAME, DATA)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["vault", "vault.ids"]
+    assert (tmp_path / "vault.ids").read_text() == (folder / "store-id").read_text(), "format 1"
+    folder.rename(volume)
+    folder.mkdir(mode=0o700)
+    for store in (running, started := open_store(folder)):
+        for use in USES:
+            with pytest.raises(StoreError, match="is empty, but has held a store"):
+                use(store)
+    volume.rename(folder)
+    assert running.get(NAME) == started.get(NAME) == DATA
 
 
 def test_a_mount_point_that_belongs_to_another_user_is_not_only_blamed_on_its_owner(tmp_path, monkeypatch):

@@ -56,6 +56,7 @@
       </li>
     {/each}
   </ul>
+  {#if deletions.length}<p class="soft small">{told.remains}</p>{/if}
 </div>
 
 <style>

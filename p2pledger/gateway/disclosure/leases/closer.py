@@ -3,7 +3,7 @@
 Any gateway closes any lease in its store, once the lease has run out or the process that opened it has died. The
 hash chain is sealed durably before the close is sent, and forgotten only after the close has executed. Every step can
 be repeated, after a crash or by two gateways at once. Under protocol versions 1 and 2 there is no close, and an ended
-lease is only forgotten.
+lease is only forgotten. So is a lease whose answers a rollback may have lost (`chains.py`).
 """
 
 from collections.abc import Collection, Sequence
@@ -95,7 +95,7 @@ class LeaseCloser:
         """End this process's leases, as before it stops, and close all that have ended. Raise like `close_ended`."""
         for lease in self.leases.all():
             lease.is_over = True
-        await self.close_ended({self.stores.owner, self.stores.local_owner})
+        await self.close_ended({*self.stores.recent_owners, self.stores.local_owner})
 
     async def close_ended(self, stopping: Collection[bytes] = ()) -> None:
         """Close the leases that have ended, and those of the `stopping` owners.
@@ -113,7 +113,7 @@ class LeaseCloser:
         running = {owner for owner in owners if await self.stores.is_running(store, owner)}
         ended_by_ms = self.leases.directory.ledger.time.now_ms() - GRACE_MS
         if ended := [one for one in leases if one.ends_ms <= ended_by_ms or one.owner not in running]:
-            await self.stores.run(store, partial(chains.seal, ended))
+            await self.leases.details.seal(ended, store)
 
     async def _close_sealed(self, store: Store, *, is_informed: bool) -> None:
         ended = await self.stores.run(store, chains.ended_leases)

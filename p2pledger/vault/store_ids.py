@@ -1,0 +1,77 @@
+"""Give each store an id, so that a missing volume or another bucket is never taken for a store that is empty.
+
+The id is in the store. A register outside it lists the ids that were found in that place. An empty folder without an id
+is a mount point without its volume, and is not used. A folder that was deleted, or a store with other contents, can be
+used, but the earlier store is then *unaccounted for*: its records may come back, so an erasure cannot vouch for them.
+"""
+
+import os
+import secrets
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+
+from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.storage.files import create_private, put_private, sync_folder
+from p2pledger.vault.bucket import BucketStore
+
+ID_FILE, SUFFIX = "store-id", ".ids"
+_MOUNT_POINT = "mount-point"
+"""In a register, this says that `volumes.py` can tell by itself whether the volume is there."""
+
+
+def note_folder(folder: Path) -> None:
+    """Give a folder that is in use an id, and register it. A full or read-only disk puts that off."""
+    with suppress(OSError, StoreError):
+        if not (folder / ID_FILE).exists():
+            with suppress(InvalidInput):  # Another process was faster.
+                create_private(folder / ID_FILE, _new_id())
+        _add(register_of(folder), _words(folder / ID_FILE) | ({_MOUNT_POINT} if os.path.ismount(folder) else set()))
+
+
+def note_bucket(bucket: BucketStore, register: Path) -> None:
+    """Give a bucket an id, and register it. Raises StoreError."""
+    if (found := bucket.read_note(ID_FILE)) is None:
+        bucket.create_note(ID_FILE, _new_id())
+        found = bucket.read_note(ID_FILE) or b""
+    _add(register, set(found.decode(errors="replace").split()))
+
+
+def is_bare_mount_point(folder: Path) -> bool:
+    """Return whether a folder is empty although it has held a store. Normally that costs one system call."""
+    if os.path.exists(f"{folder}/{ID_FILE}"):
+        return False
+    with suppress(OSError):  # Using the store reports a folder that is gone, or cannot be read.
+        known = _words(register_of(folder))
+        return bool(known) and _MOUNT_POINT not in known and not os.listdir(folder)
+    return False
+
+
+def is_unaccounted(register: Path) -> bool:
+    """Return whether another store than the present one has been in a register's place. Raises OSError."""
+    return len(_words(register) - {_MOUNT_POINT}) > 1
+
+
+@lru_cache
+def register_of(folder: Path) -> Path:
+    """Return the register of a folder. Deleting it gives up all stores but the present one."""
+    return folder.with_name(folder.name + SUFFIX)
+
+
+def _new_id() -> bytes:
+    return secrets.token_hex(16).encode() + b"\n"
+
+
+def _words(file: Path) -> set[str]:
+    with suppress(FileNotFoundError):
+        return set(file.read_text(errors="replace").split())
+    return set()
+
+
+def _add(register: Path, words: set[str]) -> None:
+    try:
+        if not words <= (known := _words(register)):
+            put_private(register, "".join(f"{one}\n" for one in sorted(known | words)).encode())
+            sync_folder(register.parent)
+    except OSError as error:
+        raise StoreError(f"{register} cannot be used: {error.strerror}") from error
