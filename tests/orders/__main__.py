@@ -15,11 +15,12 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
+from tests.orders.failures import FAILURES
 from tests.orders.procedures import PROCEDURES
 from tests.orders.runner import run_all
 from tests.orders.sequence import Outcome, run_sequence
 
-LONG_RUN = range(50)
+LONG_RUN = range(80)
 
 
 def main(arguments):
@@ -85,13 +86,13 @@ def summarise(outcomes, *, is_long):
     ran = Counter(step.partition(":")[0] for one in passed for step in one.steps)
     refused = Counter(one.steps[place].partition(":")[0] for one in passed for place, _ in one.refusals)
     print(f"\n{'procedure':20}{'ran':>6}{'refused':>9}")
-    for name in PROCEDURES:
+    for name in PROCEDURES | FAILURES:
         print(f"{name:20}{ran[name]:6}{refused[name]:9}")
     failed = sorted(one.seed for one in outcomes if one.failure)
     print(
         f"\n{len(passed)} of {len(outcomes)} sequences passed" + (f"; these seeds failed: {failed}" if failed else "")
     )
-    untried = [name for name in PROCEDURES if is_long and ran[name] == refused[name]]
+    untried = [name for name in PROCEDURES | FAILURES if is_long and ran[name] == refused[name]]
     if untried:
         print(f"These procedures never succeeded: {', '.join(untried)}")
     return int(bool(failed or untried))

@@ -9,15 +9,15 @@ import re
 import time
 from pathlib import Path
 
+from tests.orders.assertions import check_certified, check_details
 from tests.orders.consortium import CUSTODIAN, HOLDER
 from tests.orders.procedures import follow_advice
-from tests.orders.processes import PATIENCE_S, Failure, run
+from tests.orders.processes import PATIENCE_S, Failure, note, run
+from tests.orders.world import OutOfReach
 
 DENIED = 4
-
-
-class OutOfReach(Exception):
-    """Something that must be readable was not, just now."""
+EMERGENCY_S = 10
+"""How soon after a failure of the database breaking the glass must work."""
 
 
 def check(world, member):
@@ -31,6 +31,46 @@ def check(world, member):
             _eventually(world, world.consortium.custodian, part, patient)
     for patient in world.patients.values():
         _eventually(world, member, _check_log, patient, member)
+    if world.stores is not None:
+        check_certified(world)
+        for patient in world.patients.values():
+            for part in (_check_glass, check_details):
+                _eventually(world, world.consortium.custodian, part, patient)
+
+
+def read_charts(world):
+    """Have the doctor read every chart, and wait until the patients' details show it."""
+    for part in (_check_restriction, check_details):
+        for patient in world.patients.values():
+            _eventually(world, world.consortium.custodian, part, patient)
+
+
+def check_outage(world, began_s, cause):
+    """While the database is half broken, an emergency opens, a block holds, and `doctor` names the cause."""
+    check_emergency(world, began_s)
+    for patient in world.patients.values():
+        _eventually(world, world.consortium.custodian, _check_restriction, patient)
+    findings = world.consortium.custodian.run("doctor").json["findings"]
+    if not any(cause in one["reason"] for one in findings):
+        raise Failure(f"doctor does not name the cause ({cause}): {findings}")
+
+
+def check_emergency(world, began_s):
+    """Break the glass until it has worked three times running. No attempt may fail once the time is up."""
+    opened = 0
+    while opened < 3:
+        status, is_shown = world.gateway.break_glass("p1")
+        if not is_shown and time.monotonic() > began_s + EMERGENCY_S:
+            raise Failure(f"{EMERGENCY_S} s after the failure, breaking the glass still gets {status}")
+        note(f"{time.monotonic() - began_s:.1f} s after the failure, breaking the glass has got {status}")
+        opened = opened + 1 if is_shown else 0
+        time.sleep(0.3)
+
+
+def _check_glass(world, patient):
+    status, is_shown = world.gateway.break_glass(patient.name)
+    if not is_shown:
+        raise OutOfReach(f"breaking the glass for {patient.name} gets {status}")
 
 
 def _check_doctor_warns(world, member):
@@ -97,7 +137,7 @@ def _check_erased(world, patient):
 def _check_restriction(world, patient):
     """The custodian's staff must be denied while the patient blocks them, and be served otherwise."""
     status, is_shown = world.gateway.read(patient.name)
-    patient.gateway_reads += is_shown
+    patient.gateway_reads += is_shown and world.stores is None  # Under leases, `check_details` accounts for each.
     if is_shown and patient.block is not None:
         raise Failure(f"the gateway shows {patient.name}'s chart to a doctor who is blocked")
     if status != (200 if patient.block is None else 403) or is_shown != (status == 200):

@@ -133,6 +133,13 @@ class Member:
         found = re.search(rf"^p2pledger_{name} (\S+)$", get(self.ports["ops.listen"], "/metrics")[1], re.MULTILINE)
         return float(found[1]) if found else -1
 
+    def has_database(self):
+        self.require_running()
+        return "p2pledger_vault_database_up 1" in get(self.ports["vault.ops_listen"], "/metrics")[1]
+
+    def kill_vault(self):
+        self._daemons.pop("vault").stop(signal.SIGKILL)
+
     def stop_node(self):
         self._daemons.pop("node").stop()
 
@@ -183,10 +190,10 @@ class Consortium:
         """Return the validators whose nodes run."""
         return [one for one in self.validators if one.is_running and one is not but]
 
-    def found(self):
+    def found(self, **parameters):
         """Create the founders' homes. They list each other's first addresses for ever."""
         options = [f"--member={name}:{kind}" for name, kind in FOUNDERS.items()]
-        options += [f"--param={name}={value}" for name, value in PARAMETERS.items()]
+        options += [f"--param={name}={value}" for name, value in (PARAMETERS | parameters).items()]
         for row in succeed("genesis", "create-local", "new", "--base-port=0", "--rules", self.version, *options).json:
             member = self.members[row["name"]] = Member(row["name"])
             Path(row["home"]).rename(member.home)

@@ -1,7 +1,10 @@
 """The custodian's gateway, on a machine of its own, with stand-ins for its FHIR server and identity provider."""
 
 import json
+import re
 import signal
+import time
+from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
@@ -25,9 +28,11 @@ class Gateway:
         self.system = f"{self._issuer.url}/fhir"
         """The identifier system of the patients' ids on the FHIR server."""
         self._upstream = self._daemon = None
+        self.shown = defaultdict(dict)
+        """By patient, when each version of her allergy was shown."""
 
     def create(self):
-        (self.custodian.home / "staff.csv").write_text("subject,role,until\ndoctor,physician,\n")
+        (self.custodian.home / "staff.csv").write_text("subject,role,until,emergency\ndoctor,physician,,yes\n")
         urls = ("--base", self._issuer.audience, "--upstream", self.system, "--issuer", self._issuer.url)
         settings = (f"listen=127.0.0.1:{self._port}", f"ops_listen=127.0.0.1:{self._ops_port}", "limits.decision_s=20")
         self.custodian.succeed("gateway", "init", FOLDER, "--authorise", *urls, *(f"--set={one}" for one in settings))
@@ -48,13 +53,24 @@ class Gateway:
         self._daemon.require_running()
         return get(self._ops_port, "/readyz")[0] == 200
 
-    def read(self, patient):
+    def read(self, patient, headers=()):
         """Search for a patient's allergy as the doctor. Return the HTTP status, and whether the allergy was shown."""
         self._daemon.require_running()
-        headers = {"Authorization": f"Bearer {self._issuer.token('doctor')}"}
+        token = self._issuer.token("doctor", amr=["mfa"], auth_time=int(time.time()))
+        headers = {"Authorization": f"Bearer {token}", **dict(headers)}
         status, body = get(self._port, f"/r4/AllergyIntolerance?patient={patient}", headers)
         note(f"the gateway answers a search for {patient} with {status} {body if status != 200 else ''}")
+        self.shown[patient].update(dict.fromkeys(re.findall(r'"versionId": ?"(\d+)"', body), time.time()))
         return status, f"allergy-of-{patient}" in body
+
+    def break_glass(self, patient):
+        return self.read(patient, {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious on arrival"})
+
+    def has_database(self):
+        return "p2pledger_gateway_store_degraded 0" in get(self._ops_port, "/metrics")[1]
+
+    def stop(self, how):
+        self._daemon.stop(how)
 
     def kill(self):
         for daemon in (self._daemon, self._upstream):
@@ -86,6 +102,7 @@ def _fhir_answer(target):
     query = parse_qs(url.query)
     patient = name or [*query.get("patient", ()), *query.get("_id", ()), ""][0].rpartition("/")[2]
     allergy = {"id": f"allergy-of-{patient}", "patient": {"reference": f"Patient/{patient}"}}
+    allergy["meta"] = {"versionId": str(time.time_ns())}  # So the details tell the answers apart.
     fields = {"Patient": {"id": patient}, "AllergyIntolerance": allergy}.get(kind) if patient else None
     found = [] if fields is None else [{"resourceType": kind, **fields}]
     if name and found:

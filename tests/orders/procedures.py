@@ -7,10 +7,12 @@ one at once, also while a machine is lost or a key is being reshared, and it is 
 import re
 import shutil
 import time
+from functools import partial
 from pathlib import Path
 
 from tests.orders import patients
-from tests.orders.consortium import CUSTODIAN, FOUNDERS, Member
+from tests.orders.assertions import object_of
+from tests.orders.consortium import CUSTODIAN, FOUNDERS, HOLDER, Member
 from tests.orders.processes import PATIENCE_S, Failure, succeed, until
 from tests.orders.world import Refusal
 
@@ -45,6 +47,13 @@ def back_up(world, name):
     member.unsaved_keys.clear()
     if not _tape(member).exists():
         shutil.copytree(member.backups, _tape(member))
+
+
+def start_backups_anew(world, member):
+    """Replace all backups after a change of settings, which a restore would otherwise undo."""
+    for folder in (member.backups, _tape(member), member.home / "vault-backups"):
+        shutil.rmtree(folder)
+    back_up_when_complete(world, member)
 
 
 def _tape(member):
@@ -83,6 +92,8 @@ def _replace_lost_machine(world, member, *options):
     member.succeed("member", "restore", member.backups, *options)
     member.is_lost = False
     member.configure()
+    if world.stores is not None and member.name == CUSTODIAN:
+        _join_database(member)
     member.start("--accept-resign-risk")
     helper = world.consortium.voters(but=member)[0]
     until(
@@ -98,6 +109,14 @@ def _replace_lost_machine(world, member, *options):
     member.succeed("node", "lines", "status", "--wait")
     while world.postponed and not world.consortium.holder.is_lost:
         world.postponed.pop(0)()
+
+
+def _join_database(member):
+    """Use the database that has survived. The old machine's keys of backups are on the new one now."""
+    member.succeed("store", "join", typed="y\n")
+    for row in member.succeed("vault", "machines").json:
+        if row["keeps"] == "keys of vault backups":
+            member.succeed("vault", "machines", "--forget", row["id"])
 
 
 def _recover_keys(world, member, helper):
@@ -205,6 +224,8 @@ def _move_vault(world, old, new):
             shutil.move(old.home / name, new.home / name)
     shutil.copy(old.home / "config.toml", new.home)
     new.configure()
+    if world.stores is not None and new.name == CUSTODIAN:
+        _join_database(new)
     new.start_vault()
     if new.name == CUSTODIAN:
         world.gateway.custodian = new
@@ -314,8 +335,15 @@ def erase(world, name):
     record, letter, order = patient.records[0], world.new_name("letter"), world.new_name("order")
     asked = succeed("erase", "request", "--record", record.ref, "--letter", letter, *world.person(name, CUSTODIAN))
     erasure = re.search(r"erasure (\w{32})", asked.stderr)[1]
+    stored = world.stores and object_of(world, record)
     consortium.custodian.succeed("erase", "decide", erasure, "--letter", letter)
     patient.records.remove(record)
+    if world.stores is not None:
+        _await_certificate(world, CUSTODIAN, erasure, stored)
+        patient.erased.append(record)
+        by_holder = partial(_await_certificate, world, HOLDER, erasure, stored)
+        world.postponed.append(by_holder) if consortium.holder.is_lost else by_holder()
+        return
     run = ("erase", "run", erasure, "--order-to", order)
 
     def at_the_custodian():
@@ -335,6 +363,17 @@ def erase(world, name):
         world.postponed.append(at_the_holder)
     else:
         at_the_holder()
+
+
+def _await_certificate(world, name, erasure, stored):
+    """Wait for a member's vault service, which erases by itself."""
+
+    def has_certified():
+        rows = world.consortium.custodian.succeed("erase", "status").json
+        return not any(row["erasure"] == erasure and name in row["missing"] for row in rows)
+
+    until(has_certified, f"{name} certifies the erasure", 3)
+    world.certified.add((name, stored))
 
 
 # Following doctor's advice
@@ -374,6 +413,9 @@ def follow_advice(world, member, findings):
         member.succeed("vault", "repair")
     elif "'p2pledger member backup' again" in advice:
         back_up_when_complete(world, member)
+    elif "'p2pledger member drill'" in advice:
+        back_up_when_complete(world, member)
+        member.succeed("member", "drill", shutil.copytree(member.backups, world.new_name("off-site")))
     else:
         return False
     return True

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.orders.processes import Failure, fork, preload, set_timers
-from tests.orders.sequence import Outcome, first_version, found
+from tests.orders.sequence import Outcome, first_version, found, has_shared_stores
 
 
 class Slot:
@@ -28,16 +28,16 @@ class Slot:
 
     def start(self, seed, work):
         """Start a sequence, and return the id of its process."""
-        self.seed, version = seed, first_version(seed)
-        founded = self._root / f"version-{version}"
-        if version not in self._worlds:
+        self.seed, kind = seed, (first_version(seed), has_shared_stores(seed))
+        founded = self._root / "version-{}-{}".format(*kind)
+        if kind not in self._worlds:
             self._folder.mkdir(0o700, parents=True)
             with chdir(self._folder), open("transcript", "w") as file, redirect_stdout(file):
-                self._worlds[version] = found(version)
+                self._worlds[kind] = found(*kind)
             self._folder.rename(founded)
         shutil.copytree(founded, self._folder)
         with (self._folder / "transcript").open("a") as file:
-            return fork(partial(self._run, work, self._worlds[version]), file, file)
+            return fork(partial(self._run, work, self._worlds[kind]), file, file)
 
     def _run(self, work, world):
         os.setsid()  # Without a controlling terminal, prompts read from stdin.

@@ -6,10 +6,12 @@ from random import Random
 
 from tests.orders import checks, patients, procedures
 from tests.orders.consortium import CUSTODIAN, FOUNDERS, Consortium
+from tests.orders.failures import FAILURES, POSSIBLE_FAILURES
 from tests.orders.gateway import Gateway
 from tests.orders.patients import CHANGES
 from tests.orders.procedures import PROCEDURES
 from tests.orders.processes import Failure, archive_early, note, until
+from tests.orders.shared_stores import SharedStores
 from tests.orders.world import Refusal, World
 
 
@@ -32,10 +34,15 @@ def first_version(seed):
     return 4 if seed % 3 == 2 else 3
 
 
-def found(version):
+def has_shared_stores(seed):
+    """Return whether a seed's custodian uses PostgreSQL, a bucket and leases, and erases by itself."""
+    return seed >= 50
+
+
+def found(version, has_leases):
     """Found a consortium in the working directory, with a patient and a backup of each member, and stop it."""
     consortium = Consortium({}, version)
-    consortium.found()
+    consortium.found(**({"lease_ms": 300_000} if has_leases else {}))
     world = World(consortium, Gateway(consortium.custodian))
     world.gateway.create()
     try:
@@ -56,15 +63,24 @@ def run_sequence(world, outcome, length, given=None):
     """Start what `found` has left, and run `length` procedures or the `given` steps. Raise Failure."""
     if outcome.seed % 2:
         archive_early()
+    stores = SharedStores()
     try:
+        if has_shared_stores(outcome.seed):
+            world.stores = stores
+            stores.move_into(world)
         world.consortium.start()
         world.gateway.restart()
+        if world.stores is not None:
+            checks.read_charts(world)  # The doctor signs in. A first sign-in needs the database.
+            for member in (world.consortium.custodian, world.consortium.holder):
+                procedures.start_backups_anew(world, member)
         for step in _drawn(world, Random(outcome.seed), length) if given is None else given:
             _take(world, step, outcome)
         _finish(world)
     finally:
         world.consortium.stop(signal.SIGKILL)
         world.gateway.kill()
+        stores.close()
 
 
 def _drawn(world, random, length):
@@ -78,7 +94,11 @@ def _drawn(world, random, length):
             yield ":".join(random.choice(patients.possible_changes(world)))
         possible = {what: names for what, names in procedures.possible_procedures(world).items() if names}
         is_short = len(world.consortium.validators) < 4  # Most procedures are then refused, or too dangerous.
-        what = random.choice([*possible, *["admit"] * 6 * is_short])
+        likelier = ["admit"] * 6 * is_short
+        if world.stores is not None:
+            possible |= POSSIBLE_FAILURES
+            likelier += [*FAILURES, *["erase"] * 3 * ("erase" in possible)]
+        what = random.choice([*possible, *likelier])
         yield f"{what}:{random.choice([*possible[what], *(name for name in favourites if name in possible[what])])}"
 
 
@@ -87,10 +107,10 @@ def _take(world, step, outcome):
     note(f"=== {step}")
     outcome.steps.append(step)
     try:
-        (CHANGES | PROCEDURES)[what](world, who)
+        (CHANGES | PROCEDURES | FAILURES)[what](world, who)
     except Refusal as refusal:
         outcome.refusals.append((len(outcome.steps) - 1, str(refusal)))
-    if what in PROCEDURES:
+    if what not in CHANGES:
         note("--- checks")
         member = world.consortium.members.get(who)
         checks.check(world, member if member is not None and member.is_running else world.consortium.custodian)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.orders.__main__ import describe, summarise
+from tests.orders.failures import FAILURES
 from tests.orders.procedures import PROCEDURES
 from tests.orders.sequence import Outcome
 
@@ -24,13 +25,13 @@ def test_the_short_run_passes():
 
 
 @pytest.mark.extended("orders-long")
-@pytest.mark.timeout(4 * 3_600)
+@pytest.mark.timeout(7 * 3_600)
 def test_the_long_run_passes_and_every_procedure_succeeds_in_it():
     assert run_sequences() == 0, "the output has the failed sequences, or the procedures"
 
 
 def test_a_long_run_fails_if_a_procedure_was_always_refused(capsys):
-    steps = [f"{name}:city" for name in PROCEDURES]
+    steps = [f"{name}:city" for name in PROCEDURES | FAILURES]
     refused = Outcome(0, steps, [(steps.index("leave:city"), "too few shares")])
     assert summarise([refused], is_long=False) == 0
     assert summarise([refused, Outcome(1, ["leave:agency"])], is_long=True) == 0

@@ -6,10 +6,15 @@ from pathlib import Path
 
 from tests.orders.consortium import Consortium
 from tests.orders.gateway import Gateway
+from tests.orders.shared_stores import SharedStores
 
 
 class Refusal(Exception):
     """A command has declined a step with a reason, before anything was given up."""
+
+
+class OutOfReach(Exception):
+    """Something that must be readable was not, just now."""
 
 
 @dataclass(frozen=True)
@@ -39,6 +44,10 @@ class Patient:
     gateway_reads: int = 0
     log: list[tuple] = field(default_factory=list)
     """The log as it was last proven."""
+    listed: set[str] = field(default_factory=set)
+    """The versions of her allergy that her access details have ever had. Each answer of the gateway has a new one."""
+    leases: dict[str, set[str]] = field(default_factory=dict)
+    """The same by lease."""
 
 
 @dataclass
@@ -51,6 +60,9 @@ class World:
     serial: int = 0
     postponed: list[Callable[[], None]] = field(default_factory=list)
     """What has to wait until the replica's holder is back."""
+    stores: SharedStores | None = None
+    certified: set[tuple[str, str]] = field(default_factory=set)
+    """Who has certified the erasure of which object, in a sequence with `stores`."""
 
     def new_name(self, stem):
         """Return a name that has not been used in this sequence."""
