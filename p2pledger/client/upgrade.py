@@ -1,5 +1,5 @@
 """Work out which nodes are ready for the next protocol version, and who must sign its adoption
-(docs/guides/upgrade.md, A1, A2).
+(docs/reference/versions.md, A1, A2).
 """
 
 from collections.abc import Sequence

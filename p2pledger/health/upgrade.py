@@ -1,4 +1,4 @@
-"""Upgrade a chain from protocol version 1 to version 2 (docs/guides/upgrade.md, A1).
+"""Upgrade a chain from protocol version 1 to version 2 (docs/reference/versions.md, A1).
 
 Protocol version 1 has no upgrade operation, and nodes of release 0.1.0 refuse operations that they do not know. The
 upgrade therefore uses a special `Prune` as a marker. Every node executes it and stores its 16-byte subject in the

@@ -15,7 +15,7 @@ _TABLE = tomllib.loads((FOLDER / "rules.toml").read_text())
 
 def numbered() -> set[str]:
     """Return the numbers of the protocol's rules and of the invariants of key shares."""
-    text = (ROOT / "docs/protocol.md").read_text() + (ROOT / "docs/guides/upgrade.md").read_text()
+    text = (ROOT / "docs/protocol.md").read_text() + (ROOT / "docs/reference/versions.md").read_text()
     documented = re.findall(r"^- \*\*([A-Z]\d+[a-z]?)\b", text, re.MULTILINE)
     return {*documented, *_TABLE["key_shares"]} - set(_TABLE["exempt"])
 

@@ -1,6 +1,6 @@
 """Operators upgrade a consortium of the previous release one member at a time, and adopt the newest protocol version.
 
-They follow the changelog's upgrade steps, while the libraries of both releases register patients, grant and revoke
+They follow the release's upgrade steps, while the libraries of both releases register patients, grant and revoke
 consents, and read from a vault. No gateway or portal runs until the end; `test_services.py` has the released ones.
 """
 

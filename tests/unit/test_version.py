@@ -1,5 +1,6 @@
 """The program names its version and its commit, wherever it was installed from."""
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -53,6 +54,15 @@ def test_a_copy_inside_another_repository_does_not_take_that_commit_for_its_own(
 def test_the_changelog_begins_with_this_version():
     sections = [line for line in (ROOT / "CHANGELOG.md").read_text().splitlines() if line.startswith("## ")]
     assert sections[0].split()[1] == __version__
+
+
+def test_each_release_after_the_first_has_a_page_that_an_upgrading_operator_finds():
+    *later, first = re.findall(r"^## (\d+\.\d+\.\d+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert first == "0.1.0"
+    for version in later:
+        assert "\n## Upgrade steps\n" in (ROOT / "docs" / "releases" / f"{version}.md").read_text()
+        for page in ("CHANGELOG.md", "docs/guides/upgrade.md"):
+            assert f"releases/{version}.md" in (ROOT / page).read_text(), page
 
 
 def test_the_version_flag_prints_the_version_and_the_commit():

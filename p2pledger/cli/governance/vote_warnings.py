@@ -1,6 +1,6 @@
 """Warn those who propose or vote for a change that programs of earlier releases will stop working.
 
-docs/guides/upgrade.md lists what each change stops.
+docs/reference/versions.md lists what each change stops.
 """
 
 from typing import TYPE_CHECKING

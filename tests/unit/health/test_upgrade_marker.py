@@ -1,4 +1,4 @@
-"""How a chain leaves protocol version 1 (docs/guides/upgrade.md, A1)."""
+"""How a chain leaves protocol version 1 (docs/reference/versions.md, A1)."""
 
 from hashlib import sha256
 
