@@ -20,7 +20,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
-from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NO_SERVICE, NOT_FOUND
 from p2pledger.gateway.operations.related import Related, RelatedRecords
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.joins import Criteria, Join, SortKey, names_in_chain
@@ -28,6 +28,7 @@ from p2pledger.gateway.search.matching import sort_values, sorted_by
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import filters_for, name_of, referring_to
 from p2pledger.gateway.sources.lists import Wanted
+from p2pledger.gateway.sources.matches import UNDECIDED
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD
 from p2pledger.http.errors import Fault, RequestError
@@ -67,6 +68,10 @@ class JoinedSearch:
             values = await self._sort_values(records, key)
             records = sorted_by(records, values, is_descending=key.is_descending)
         page = gate.select_granted(self.related.query, records, part).with_warnings(candidates.warnings)
+        if UNDECIDED in (*candidates.warnings, *self._warnings):
+            if not records or not part.count:  # Neither an empty list nor a count would look like a failure.
+                raise RequestError(replace(NO_SERVICE, text=UNDECIDED))
+            page = replace(page, may_tell_total=False)
         spans_charts = self.patient is None and bool(self._chart_types(criteria))
         return replace(page.with_warnings(self._warnings), is_merged=candidates.is_merged, spans_charts=spans_charts)
 

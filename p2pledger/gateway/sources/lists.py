@@ -81,8 +81,7 @@ class OverlayLists:
         if part.order is not None:  # Only the first page needs all results.
             keys = {*part.keys, *_following(part).keys}
             items = [item for item in items if name_of(item) in keys]
-        failures = list[Exception]()  # A write's condition must not miss a match, so it fails as a whole.
-        lists = replace(self, matcher=structs.replace(self.matcher, failures=failures)) if query.only_reads else self
+        lists, failures = self._skipping_undecided(query)
         results, verdicts = await lists._decided(query, await lists._results(query, requester, items, parameters), part)
         if failures and (not verdicts or part.count == 0):
             raise failures[0]
@@ -98,6 +97,15 @@ class OverlayLists:
         if covers("ETREAT", requester.purpose):
             page = page.with_warnings([ONLY_WITH_PERMISSION])
         return replace(page, may_tell_total=not failures and _is_countable(results.listed, part), spans_charts=True)
+
+    def _skipping_undecided(self, query: RecordQuery) -> tuple["OverlayLists", list[Exception]]:
+        """Return lists that leave out a patient who cannot be decided, and where they collect those errors.
+
+        A write's condition must not miss a match, so it fails as a whole.
+        """
+        failures = list[Exception]()
+        skipping = replace(self, matcher=structs.replace(self.matcher, failures=failures))
+        return skipping if query.only_reads else self, failures
 
     async def _decided(self, query: RecordQuery, results: _Results, part: Slice) -> tuple[_Results, Verdicts]:
         """Ask the chain before the page is cut, and leave out what it denies, as after a very recent revocation.
@@ -117,8 +125,10 @@ class OverlayLists:
     ) -> Preview:
         """Return what `search` would find and the labelled directory records, without asking the chain."""
         found = await self.find(resource_type, parameters)
-        results = await self._results(query, requester, found.items, parameters)
-        return Preview([*(one.item for one in results.listed), *results.labelled], (*found.warnings, *results.warnings))
+        lists, failures = self._skipping_undecided(query)
+        results = await lists._results(query, requester, found.items, parameters)
+        warnings = (*found.warnings, *results.warnings, *[UNDECIDED] * bool(failures))
+        return Preview([*(one.item for one in results.listed), *results.labelled], warnings)
 
     async def _results(
         self, query: RecordQuery, requester: Requester, items: Sequence[ExtractedResource], parameters: Parameters
