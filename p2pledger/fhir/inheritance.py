@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qs
 
 from p2pledger.fhir.default_codes import ordinary_medicines
@@ -32,6 +32,7 @@ from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
 
+T = TypeVar("T")
 _PASS_NOTHING = frozenset(
     {"Patient", "RelatedPerson", "Person", "Group", "Practitioner", "PractitionerRole", "Organization", "Location"}
     | {"OrganizationAffiliation", "HealthcareService", "Endpoint"}
@@ -207,12 +208,12 @@ class Link:
 
 def links(item: ExtractedResource) -> list[Link]:
     """Return the references from which a record can inherit labels, for a caller that has to fetch their targets."""
-    found = (link for value, element in item.derived(_objects) for link in _links_in(value, element))
+    found = (link for value, element in item.derived(_objects) for link in links_in(value, element))
     passing = (one for one in found if one.kind not in _PASS_NOTHING or _is_ward(one.kind, item.resource_type))
     return [*dict.fromkeys(passing)]
 
 
-def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
+def links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     """Yield the links in one JSON object. An identifier beside a literal reference becomes its `also`."""
     if element == "education":  # Immunization.education.reference is the URL of a leaflet.
         return
@@ -271,18 +272,18 @@ def inherited(
                     elif Step.DIAGNOSIS in steps:
                         later[source].update(found)
                     attached.add(source)
-    _spread(labels, heirs[Step.DIRECT])
+    spread_to_heirs(labels, heirs[Step.DIRECT])
     labels = [first | second for first, second in zip(labels, later, strict=True)]
-    _spread(labels, heirs[Step.DIAGNOSIS])
-    _spread(labels, heirs[Step.SHARED])
+    spread_to_heirs(labels, heirs[Step.DIAGNOSIS])
+    spread_to_heirs(labels, heirs[Step.SHARED])
     for index, record in enumerate(records):
         if record.kind == "Binary" and index not in attached:
             labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
     return labels
 
 
-def _spread(labels: list[set[Label]], heirs: Mapping[int, Sequence[int]]) -> None:
-    """Propagate labels to the heirs until nothing changes."""
+def spread_to_heirs(labels: list[set[T]], heirs: Mapping[int, Sequence[int]]) -> None:
+    """Propagate labels, or exclusions, to the heirs until nothing changes."""
     waiting = [index for index in heirs if labels[index]]
     while waiting:
         index = waiting.pop()

@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from p2pledger.fhir.bundle_links import BundleLinks
+from p2pledger.fhir.inheritance import links_in
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
@@ -89,12 +90,12 @@ class OriginResolver:
 
         An encounter that is part of another counts as the enclosing one, because a patient who excludes a stay means
         all of its wards. For encounters that are not in these files, `earlier` maps their ids to the enclosing
-        encounter.
+        encounter, and their numbers (`system|value`) to their ids.
         """
         if resource["resourceType"] == "Encounter":
             names = {f"Encounter/{resource.get('id') or UNKNOWN}"}
         else:
-            found = {self._name(one, resource, "Encounter") for one in _visits(resource)}
+            found = {self._visit(one, resource, earlier) for one in visit_references(resource)}
             names = {name for name in found if name.startswith("Encounter/") or "/" not in name}  # or an EpisodeOfCare
         visits = {self._whole(name, earlier) for name in names}
         if not visits:
@@ -102,13 +103,23 @@ class OriginResolver:
         (first, *others) = visits
         return first.removeprefix("Encounter/") if not others and "/" in first else UNKNOWN
 
+    def _visit(
+        self, reference: Mapping[str, Any], container: Resource, earlier: Callable[[], Mapping[str, str]]
+    ) -> str:
+        """Resolve a reference to a visit, also by the number of one that was ingested earlier."""
+        if (name := self._name(reference, container, "Encounter")) != UNKNOWN:
+            return name
+        numbers = (one.name for one in links_in(reference, "") if "|" in one.name and one.kind in (None, "Encounter"))
+        found = next((earlier().get(one, UNKNOWN) for one in numbers), UNKNOWN)
+        return found if found == UNKNOWN else f"Encounter/{found}"
+
     def _whole(self, visit: str, earlier: Callable[[], Mapping[str, str]]) -> str:
         """Return the outermost encounter that this one is part of, which may be itself."""
         seen = set[str]()
         while visit not in seen:
             seen.add(visit)
             if visit in self._stays:
-                visit = self._name(self._stays[visit], {}, "Encounter")
+                visit = self._visit(self._stays[visit], {}, earlier)
             elif visit in self._own or "/" not in visit:
                 return visit
             else:
@@ -199,6 +210,11 @@ def _references(item: Any) -> Iterator[Mapping[str, Any]]:
 
 def _is_reference(value: Any) -> bool:
     return isinstance(value, dict) and not value.keys().isdisjoint(("reference", "identifier", "display"))
+
+
+def visit_references(resource: Resource) -> Iterator[Mapping[str, Any]]:
+    """Yield the references to a record's visits, or from a visit to the stay that it is part of."""
+    return _visits({"encounter": resource.get("partOf")} if resource["resourceType"] == "Encounter" else resource)
 
 
 def _visits(value: Any) -> Iterator[Mapping[str, Any]]:

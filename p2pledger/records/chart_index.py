@@ -8,7 +8,7 @@ class. The index proves nothing: validators check the real leaf, and refuse a re
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.health.records.commitments import RecordRef
@@ -16,6 +16,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.version_history import Lineage
+from p2pledger.records.wholes import Whole
 
 _FORMAT = "p2pledger/chart-index/1"
 CHARACTERS_MAX = 64 * 1024 * 1024
@@ -38,6 +39,8 @@ class IndexEntry:
     month: int
     related_classes: tuple[bytes, ...] = ()
     """Further class handles that the consents must allow. They are in no leaf, and in no index file."""
+    wholes: frozenset[Whole] = frozenset()
+    """The excluded visits and records that it belongs to. They are in no leaf or index file either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +96,21 @@ class ChartIndex:
     @property
     def refs(self) -> tuple[RecordRef, ...]:
         return tuple(entry.ref for entry in self.entries)
+
+    @property
+    def wholes(self) -> set[Whole]:
+        return {one for entry in self.entries for one in entry.wholes}
+
+    def without_doubt(self, unknown_author: bytes, unknown_visit: bytes) -> "ChartIndex":
+        """Return the index as it would be if all that is unclear had turned out to be something that nobody names."""
+
+        def cleared(one: IndexEntry) -> IndexEntry:
+            authors = tuple(self.custodian if name == unknown_author else name for name in one.authors)
+            visit = self.custodian if one.encounter == unknown_visit else one.encounter
+            wholes = frozenset(whole for whole in one.wholes if not whole.is_in_doubt)
+            return replace(one, authors=authors, encounter=visit, wholes=wholes)
+
+        return replace(self, entries=tuple(map(cleared, self.entries)))
 
     def dump(self) -> str:
         """Serialise the index as canonical JSON."""

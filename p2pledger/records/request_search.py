@@ -154,7 +154,13 @@ class RequestSearch(Value, frozen=True):
     def _declaration(self, place: int, variant: RequestVariant) -> object:
         entry = self.index.entries[place]
         handle = record_handle(entry.ref.batch_id, entry.ref.index) if self.named else None
-        plain = (entry.compartments, entry.labels, entry.related_classes, handle if handle in self.named else None)
+        plain = (
+            entry.compartments,
+            entry.labels,
+            entry.related_classes,
+            entry.wholes,
+            handle if handle in self.named else None,
+        )
         return (*plain, entry.month, entry.authors, entry.encounter, entry.class_handle) if variant.declared else plain
 
 

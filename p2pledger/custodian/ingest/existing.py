@@ -3,13 +3,18 @@
 """
 
 import json
+from collections import UserDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import TypeVar
 
 from p2pledger.fhir.inheritance import EarlierRecord, identifiers_of
+from p2pledger.fhir.origins import UNKNOWN
 from p2pledger.fhir.sensitivity import plain
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
+from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 
@@ -84,5 +89,29 @@ def earlier_stays(vault: Vault) -> Callable[[bytes], Mapping[str, str]]:
             if entry.resource_type == "Encounter" and own is not None and whole and whole != own:
                 yield own, whole
 
-    found = _of_each_batch(vault, read)
-    return lambda pid: dict(found(pid))
+    def read_numbers(manifest: Manifest) -> Iterator[tuple[str, str]]:
+        for entry in (one for one in manifest.entries if one.resource_type == "Encounter" and one.fhir_id):
+            with suppress(Rejected):  # It is damaged, so records that give its number stay in doubt.
+                resource = json.loads(vault.open_entry(manifest, entry))
+                yield from ((number, str(entry.fhir_id)) for number in identifiers_of(resource))
+
+    parents, numbers = _of_each_batch(vault, read), _of_each_batch(vault, read_numbers)
+    return lambda pid: _Stays(parents(pid), partial(numbers, pid))
+
+
+class _Stays(UserDict[str, str]):
+    """Each visit's parent by its id, and its id by its number. Visits are decrypted only if a number is asked for."""
+
+    def __init__(self, parents: Iterable[tuple[str, str]], numbers: Callable[[], Iterable[tuple[str, str]]]) -> None:
+        super().__init__(parents)
+        self._numbers = numbers
+
+    def __missing__(self, number: str) -> str:
+        if "|" not in number:
+            raise KeyError(number)
+        ids = {visit for one, visit in self._numbers() if one == number}
+        self[number] = ids.pop() if len(ids) == 1 else UNKNOWN
+        return self[number]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self.data or "|" in str(name)

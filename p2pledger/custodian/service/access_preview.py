@@ -11,6 +11,7 @@ from msgspec import structs
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.record_safeguards import RecordSafeguards, Related, in_compartments
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health_wire.dry_run_api import FORESEE_MAX
 from p2pledger.moved import names_of
@@ -21,6 +22,7 @@ from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.request_search import RecordGroup, RequestSearch, RequestTerms, unsigned_request, variants
 from p2pledger.records.version_history import Lineage
+from p2pledger.records.wholes import with_wholes
 from p2pledger.wallet.consents import ConsentCard
 
 NOT_AFTER_MS = 2**50
@@ -58,7 +60,10 @@ class AccessPreview:
             replace(one, related_classes=self._related[one.ref].classes) if one.ref in self._related else one
             for one in chart.entries
         )
-        return replace(chart, entries=tuple(entries))
+        wholes = self.safeguards.wholes
+        return replace(
+            chart, entries=tuple(replace(x, wholes=wholes[x.ref]) if x.ref in wholes else x for x in entries)
+        )
 
     async def _are_allowed(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[bool]:
         allowed = set[int]()
@@ -68,11 +73,15 @@ class AccessPreview:
             decisions = await self.judge.decide([*requests.values()])
             self.codes.update(one.code for one in decisions)
             for (number, request), decision in zip(requests.items(), decisions, strict=True):
-                refs = chart.at(groups[number].places).refs if self._related else ()
-                related = [self._related[one] for one in refs if one in self._related]
-                if not (self.judge.restrict(decision, in_compartments(request, related)) if related else decision).code:
+                if not self._safeguarded(decision, request, chart.at(groups[number].places)).code:
                     allowed.add(number)
         return [number in allowed for number in range(len(groups))]
+
+    def _safeguarded(self, decision: Decision, request: AccessRequest, records: ChartIndex) -> Decision:
+        related, wholes = [self._related[one] for one in records.refs if one in self._related], records.wholes
+        if not related and not wholes:
+            return decision
+        return self.judge.restrict(decision, with_wholes(in_compartments(request, related), wholes))
 
     def _requests(self, chart: ChartIndex, groups: Mapping[int, RecordGroup]) -> dict[int, AccessRequest]:
         """Build a request for each group, except those whose declarations do not fit into one."""

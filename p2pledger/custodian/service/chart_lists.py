@@ -12,6 +12,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.access_preview import NOT_AFTER_MS, AccessPreview
 from p2pledger.custodian.service.chart_pages import classes_in, page_of
 from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
+from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.record_safeguards import RecordSafeguards
@@ -73,6 +74,7 @@ class ChartLists:
         """A failover replica has no `custodian`."""
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
+        self.wholes = ChartWholes(vault, can_decrypt=custodian is not None)
         self._priorities = ChartPriorities(vault)
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
         """Batches that the chain is known to have."""
@@ -162,7 +164,7 @@ class ChartLists:
         return sha256(encode(facts))[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
 
     async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
-        safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian)
+        safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self.wholes)
         return AccessPreview(judge, _terms(request), safeguards, manifests)
 
     async def page(

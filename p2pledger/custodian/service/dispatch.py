@@ -205,7 +205,9 @@ class CustodianDispatcher:
     def restricted(self, judge: Judge, caller: Caller | None = None) -> Judge:
         """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
         is_gateway = caller is not None and caller.gateway in self._own and caller.gateway != self._console
-        return ReleaseJudge(judge, self._ledger, self._cards, self._vault, self._wallet.custodian, not is_gateway)
+        return ReleaseJudge(
+            judge, self._ledger, self._cards, self._vault, self._lists.wholes, self._wallet.custodian, not is_gateway
+        )
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""

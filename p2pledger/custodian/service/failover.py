@@ -49,7 +49,8 @@ class FailoverReplica:
         """Serve `copies`, using `tables` for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
-        self._lists, self._judge = ChartLists(ledger, self.vault, cards), ReleaseJudge(judge, ledger, cards, self.vault)
+        self._lists = ChartLists(ledger, self.vault, cards)
+        self._judge = ReleaseJudge(judge, ledger, cards, self.vault, self._lists.wholes)
 
     async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""

@@ -1,22 +1,25 @@
-"""Apply the rules that depend on a record's type, which its leaf does not state, and which the chain cannot enforce.
+"""Apply the rules that depend on a record's type or links, which its leaf does not state, so the chain cannot.
 
 Both a vault's listings and the records that it hands out pass through here, so the rules hold at every way in.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+import trio
 from msgspec import structs
 
 from p2pledger.custodian.ingest.seal import compartment_name
+from p2pledger.custodian.service.chart_wholes import ChartWholes, Wholes
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.records.manifest import ManifestEntry
+from p2pledger.records.wholes import Whole
 from p2pledger.wallet.keyring import Custodian
 
 
@@ -34,22 +37,27 @@ class RecordSafeguards:
     pid: bytes
     custodian: Custodian | None = None
     """Computes the handles of related classes. None if no consent is limited by class or compartment."""
+    wholes: Wholes = field(default_factory=dict)
 
     @staticmethod
-    async def of(judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None) -> "RecordSafeguards":
-        """Return the safeguards. A failover replica has no `custodian`, and leaves them to the reader's gateway."""
+    async def of(
+        judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None, links: ChartWholes
+    ) -> "RecordSafeguards":
+        """Return the safeguards. A failover replica has no `custodian`, and leaves classes to the reader's gateway."""
         pid = judge.held.pid
-        if custodian is None or judge.who.reader is None or purpose == "BTG":
+        if judge.who.reader is None or purpose == "BTG":
             return RecordSafeguards(pid)
         terms = [one.terms for one in with_exclusions(judge.held) if one.revoked is None]
         scopes: list[ConsentGrant | PolicyException] = [*terms, *(part for one in terms for part in one.exceptions)]
         is_limited = any(one.classes is not None or one.compartments is not None for one in scopes)
-        return RecordSafeguards(pid, custodian if is_limited else None)
+        excluded = Whole.excluded_by(with_exclusions(judge.held))
+        wholes = await trio.to_thread.run_sync(links.of, pid, excluded) if excluded else {}
+        return RecordSafeguards(pid, custodian if is_limited else None, wholes)
 
     @property
     def apply(self) -> bool:
         """Whether any safeguard applies."""
-        return self.custodian is not None
+        return self.custodian is not None or bool(self.wholes)
 
     def related(self, entry: ManifestEntry) -> Related:
         """Return the handles that the consents must allow beside a record's own."""

@@ -8,6 +8,7 @@ from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits, stored_role_limits
+from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.reader_judge import ReaderJudge
@@ -26,6 +27,7 @@ from p2pledger.records.openings import opening_of
 from p2pledger.records.reader import OwnVault
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
+from p2pledger.records.wholes import with_wholes
 from p2pledger.wallet.keyring import Custodian
 
 WITHHELD = frozenset({Code.E_OBJECTION, Code.E_SCOPE})
@@ -40,6 +42,7 @@ class ReleaseJudge:
     ledger: Callable[[], LedgerClient]
     cards: Cards
     vault: Vault
+    wholes: ChartWholes
     custodian: Custodian | None = None
     """None in a failover replica."""
     limits_roles: bool = True
@@ -60,7 +63,7 @@ class ReleaseJudge:
         judge = await ReaderJudge.of(self.ledger(), self.cards, request.pid, reader)
         if judge.who.reader is None:
             return Code.E_CREDENTIAL
-        safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian)
+        safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian, self.wholes)
         role = await self._role_limits(judge.who.reader)
         is_restricted = judge.restrict(allowed, request).code  # The request may only have declared too little.
         if role == NO_LIMITS and not (safeguards.apply or is_restricted):
@@ -72,6 +75,9 @@ class ReleaseJudge:
             if not role.allows(entry.resource_type, opening.proof.leaf.month):
                 return Code.E_SCOPE
             described = await self._described(request, opening, judge)
+            wholes = safeguards.wholes.get(RecordRef(opening.batch_id, entry.index))
+            if wholes and judge.restrict(allowed, with_wholes(described, wholes)).code:
+                return Code.E_OBJECTION
             if code := _refusal(judge, allowed, described, safeguards.related(entry)):
                 return code
         return Code.OK
@@ -133,7 +139,8 @@ class JudgedVault:
         """Return the wanted records. Raises Rejected, or like `OwnVault.fetch`."""
         records = await OwnVault(self.vault).fetch(access_id, salt, scope, wanted)
         cards = Cards(self.tables, lambda: self.ledger)
-        judge = ReleaseJudge(_left_to_validators, cards.ledger, cards, self.vault, self.custodian)
+        wholes = ChartWholes(self.vault, can_decrypt=True)
+        judge = ReleaseJudge(_left_to_validators, cards.ledger, cards, self.vault, wholes, self.custodian)
         if code := await judge(ReleaseRequest(access_id, salt, (*scope,), (*map(opening_of, records),)), self.reader):
             raise Rejected(code, f"access {access_id.hex()} does not allow reading these records now")
         return records

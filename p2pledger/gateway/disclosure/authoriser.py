@@ -170,7 +170,7 @@ class Authoriser:
             await self._wait_and_refuse()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
-        index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels)
+        index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels, lookup)
         rules = await rules.with_policies(requester, index)
         if not rules.predict(requester, index):
             await self._log_and_refuse(rules, requester, index)
@@ -189,7 +189,8 @@ class Authoriser:
         """Raise NOT_FOUND for a prediction's hidden records, and have the denial logged after the answer."""
         chart, requester = prediction.chart, prediction.requester
         items, labels = zip(*prediction.hidden, strict=True)
-        index = await self.directory.index(chart.pid, items, deciding_consents(chart.rules, requester), labels)
+        consents = deciding_consents(chart.rules, requester)
+        index = await self.directory.index(chart.pid, items, consents, labels, prediction.lookup)
         await self._log_and_refuse(await chart.rules.with_policies(requester, index), requester, index)
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:

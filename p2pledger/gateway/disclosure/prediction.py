@@ -14,6 +14,7 @@ from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
@@ -33,7 +34,8 @@ class Prediction(Value, frozen=True, eq=False):
     hidden: Sequence[tuple[ExtractedResource, _Labels]] = ()
     """The other records, with the labels that are known of them."""
     warnings: tuple[str, ...] = ()
-    """A warning, if a record is hidden that might have been shown had its labels been resolved."""
+    """A warning, if a record is hidden that might have been shown had its labels, visit or author been known."""
+    lookup: LabelLookup | None = None
 
     async def index_for(self, places: Sequence[int]) -> ChartIndex:
         """Return the index of the records at these positions, or that of the ordinary record if there are none."""
@@ -85,28 +87,42 @@ class PatientChart(Value, frozen=True):
         """Complete the labels of a lookup's records, and return those that the chain should allow, in their order."""
         places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
-        index = await self._index(items, deciding_consents(self.rules, requester), labels)
+        index = await self._index(items, deciding_consents(self.rules, requester), labels, lookup)
         rules = await self.rules.with_policies(requester, index)
         allowed = rules.predict(requester, index)
         unresolved = [places[at] for at, own in enumerate(labels) if UNRESOLVED in own and at not in allowed]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
         is_incomplete = lookup.warnings and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
-        warnings, hidden = lookup.warnings if is_incomplete else (), list[tuple[ExtractedResource, _Labels]]()
+        is_incomplete = is_incomplete or lookup.may_lack_permitted
+        is_in_doubt = self._hides_in_doubt(requester, index.at(at for at in range(len(items)) if at not in allowed))
+        warnings = (*(lookup.warnings if is_incomplete or is_in_doubt else ()), *[IN_DOUBT] * is_in_doubt)
+        hidden = list[tuple[ExtractedResource, _Labels]]()
         if len(allowed) < len(lookup.items):
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
             hidden = [(lookup.items[place], known[place]) for place in known.keys() - {places[at] for at in allowed}]
         if not allowed:
             chart = replace(self, rules=await rules.with_policies(requester, self.ordinary))
-            return Prediction(chart, requester, self.ordinary, hidden=hidden, warnings=warnings)
+            return Prediction(chart, requester, self.ordinary, hidden=hidden, warnings=warnings, lookup=lookup)
         kept = sorted(allowed)
         items, labels = [items[at] for at in kept], [labels[at] for at in kept]
-        return Prediction(replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings)
+        return Prediction(
+            replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings, lookup
+        )
+
+    def _hides_in_doubt(self, requester: Requester, hidden: ChartIndex) -> bool:
+        """Return whether any of these records is hidden only because its visit or author is unclear."""
+        cleared = hidden if self.is_plain else self.directory.handles.without_doubt(hidden)
+        return cleared != hidden and bool(self.rules.predict(requester, cleared))
 
     async def _index(
-        self, items: Sequence[ExtractedResource], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
+        self,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+        lookup: LabelLookup,
     ) -> ChartIndex:
         if not self.is_plain:
-            return await self.directory.index(self.pid, items, consents, labels)
+            return await self.directory.index(self.pid, items, consents, labels, lookup)
         await self.directory.handles.prefetch(self.pid)
         return self.directory.handles.draft_index(self.pid, items, consents, labels)
 
@@ -127,7 +143,8 @@ class PatientChart(Value, frozen=True):
             return set()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
-        index = await self._index(items, self.rules.scopes, labels)
+        index = await self._index(items, self.rules.scopes, labels, lookup)
+        index = index if self.is_plain else self.directory.handles.without_doubt(index)
         return {places[number] for number in self.rules.predict(requester, index)}
 
 

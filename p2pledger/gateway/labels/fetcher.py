@@ -18,7 +18,7 @@ from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
 from p2pledger.gateway.labels.found import Found, Key, Referrer, key_of, referrals
-from p2pledger.gateway.labels.referrers import REFERRERS, Filters, Searches, by_sensitive_code, narrowed
+from p2pledger.gateway.labels.referrers import ALL_REFERRERS, Filters, Searches, by_sensitive_code, narrowed
 from p2pledger.gateway.labels.sharing import SharedLookups
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -227,7 +227,7 @@ class Fetcher:
 
     async def _search_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> Fault | None:
         """Search by each parameter that can refer to the targets, which are of one type. Return the first failure."""
-        parameters = REFERRERS[targets[0].resource_type][kind]
+        parameters = ALL_REFERRERS[targets[0].resource_type][kind]
         if not parameters or not all(self._upstream.traits.can_search(kind, one) for one in parameters):
             return SEARCH_REFUSED
         for parameter in parameters:

@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.labels.referrers import REFERRERS
+from p2pledger.gateway.labels.referrers import ALL_REFERRERS
 from p2pledger.primitives.codec import Value
 
 Key: TypeAlias = tuple[str, str]
@@ -47,5 +47,5 @@ def referrals(item: ExtractedResource) -> tuple[Key, list[tuple[str | None, str]
     """Return a record's key, and those of its references along which it may pass its labels on."""
     references = item.derived(RecordLinks.of).references
     return key_of(item), [
-        one for one in references if one[0] is None or item.resource_type in REFERRERS.get(one[0], ())
+        one for one in references if one[0] is None or item.resource_type in ALL_REFERRERS.get(one[0], ())
     ]

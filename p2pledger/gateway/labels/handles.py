@@ -6,6 +6,7 @@ depend on the records that the upstream server returned, never on the search tha
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from typing import TypeAlias, get_args
@@ -14,19 +15,21 @@ from cachetools import LRUCache
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
+from p2pledger.fhir.belonging import ChartGraph
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
-from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, OriginResolver
+from p2pledger.fhir.origins import IN_THE_NAME_OF, NO_ENCOUNTER, UNKNOWN, OriginResolver
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.labels.lookup import UNRESOLVED
+from p2pledger.gateway.labels.belonging import Surroundings
+from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.labels.origins import Origins
 from p2pledger.gateway.precheck.chart import NamedByConsents
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.consent.record_versions import explained
-from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
+from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef, record_handle
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import sha256
@@ -34,6 +37,7 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import upstream_ref
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
+from p2pledger.records.wholes import Whole
 from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 4_096
@@ -77,12 +81,17 @@ class CompartmentHandles:
         items: Sequence[ExtractedResource],
         consents: Sequence[Consent],
         labels: Sequence[Sequence[str]],
+        lookup: LabelLookup | None = None,
     ) -> ChartIndex:
-        """Return an entry for each record, in order, given their labels. Errors of the custodian service propagate."""
+        """Return an entry for each record, in order, given their labels. Errors of the custodian service propagate.
+
+        The records' `lookup` is needed if the consents name visits or exclude records.
+        """
         handles, named = self._handles(pid), NamedByConsents.of(consents)
-        origins = Origins(OriginResolver() if named.encounters else OriginResolver.of(items))
-        if self._upstream is not None and named.encounters:
-            await origins.fetch_encounters(self._upstream, items)
+        origins, hidden, around = Origins(OriginResolver.of(items)), Whole.excluded_by(consents), None
+        if hidden or named.encounters:
+            assert lookup is not None, "these consents cannot be applied to a record by itself"
+            around = await lookup.surroundings(items, only_visits=not hidden)
         if self._upstream is not None and named.authors:
             await origins.fetch_roles(self._upstream, items)
         builder = _EntryBuilder(
@@ -95,6 +104,8 @@ class CompartmentHandles:
             limits_classes(consents),
             named,
             self._tells_reasons(),
+            around,
+            hidden,
         )
         entries = builder.entries(items, labels, self._organisation)
         names = sorted(builder.missing) or [_DUMMY_NAME]
@@ -105,6 +116,11 @@ class CompartmentHandles:
             if names := sorted(builder.missing):
                 handles.update(zip(names, await self._make(pid, names), strict=True))
         return ChartIndex(pid, self._organisation, entries)
+
+    def without_doubt(self, index: ChartIndex) -> ChartIndex:
+        """Return an index as it would be if every unclear visit and author had turned out not to be excluded."""
+        known = self._handles(index.pid).get
+        return index.without_doubt(known(("author", UNKNOWN), b""), known(("encounter", encounter_name(UNKNOWN)), b""))
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""
@@ -244,6 +260,9 @@ class _EntryBuilder(Value, frozen=True):
     limits_classes: bool
     named: NamedByConsents
     tells_reasons: bool
+    around: Surroundings | None = None
+    hidden: Whole = Whole()
+    """The visits and records that the consents exclude."""
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
@@ -257,7 +276,14 @@ class _EntryBuilder(Value, frozen=True):
         self, items: Sequence[ExtractedResource], labels: Sequence[Sequence[str]], organisation: bytes
     ) -> tuple[IndexEntry, ...]:
         """Return the entries in order, and collect all missing names on the way."""
-        return tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
+        entries = tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
+        if (around := self.around) is None:
+            return entries
+        wholes = around.graph.hidden_with(partial(self._by_name, around), partial(self._by_visit, around))
+        return tuple(
+            replace(one, encounter=self._declared_visit(around.graph, place), wholes=frozenset(wholes[place]))
+            for place, one in enumerate(entries)
+        )
 
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource_class, months = item.derived(_class_and_months)
@@ -279,7 +305,7 @@ class _EntryBuilder(Value, frozen=True):
             compartments=(compartment, *dict.fromkeys(further)),
             labels=tuple(sorted(label_handles)),
             authors=() if self.origins is None else self._authors(item, self.origins) or (organisation,),
-            encounter=None if self.origins is None else self._encounter(item, self.origins),
+            encounter=None if self.origins is None else self._visit(self.origins.resolver.encounter(item.resource)),
             month=first,
             related_classes=tuple(self.of("class", one) for one in related),
         )
@@ -309,15 +335,28 @@ class _EntryBuilder(Value, frozen=True):
             sorted({one for name, one in found.items() if one in self.named.authors or name[:1] != IN_THE_NAME_OF})
         )
 
-    def _encounter(self, item: ExtractedResource, origins: Origins) -> bytes:
-        """Return the one handle that a request declares for an encounter and those that enclose it."""
-        if not self.named.encounters:
-            return self.of("encounter", encounter_name(origins.resolver.encounter(item.resource)))
-        nested = [self.of("encounter", encounter_name(one)) for one in origins.encounters(item.resource)]
-        excluded = [one for one in nested if any(one in denial.encounters for denial in self.denials)]
-        if len(excluded) > 1:  # Every exclusion of an encounter also applies to an unknown one.
-            return self.of("encounter", encounter_name(UNKNOWN))
+    def _visit(self, name: str) -> bytes:
+        return self.of("encounter", encounter_name(name))
+
+    def _declared_visit(self, graph: ChartGraph, place: int) -> bytes:
+        """Return the one handle that a request declares for a record's visit and those that enclose it."""
+        nested = [*map(self._visit, graph.visits(place) or [NO_ENCOUNTER])]
+        if graph.has_several_visits(place):  # A permission for one of them does not cover it.
+            return self._visit(NO_ENCOUNTER)
+        excluded = [one for one in nested if one in self.hidden.encounters]
         return next(iter(excluded or [one for one in reversed(nested) if one in self.named.encounters] or nested))
+
+    def _by_visit(self, around: Surroundings, place: int) -> set[Whole]:
+        visits = around.graph.visits(place) if self.hidden.encounters else []
+        found = self.hidden.visits_among(self._visit(one) for one in visits if one != UNKNOWN)
+        return found | {Whole(self.hidden.encounters).in_doubt()} if UNKNOWN in visits else found
+
+    def _by_name(self, around: Surroundings, place: int) -> set[Whole]:
+        record, found = around.graph.records[place], {self.hidden.in_doubt()} if place in around.incomplete else set()
+        if self.hidden.records:
+            ref = upstream_ref(copies := self.of("author", copies_name(f"{record.kind}/{record.id}")))
+            found |= self.hidden.record_among(record_handle(ref.batch_id, ref.index), copies)
+        return found
 
     def _exclusion_handles(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
         """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""

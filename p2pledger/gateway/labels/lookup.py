@@ -9,7 +9,6 @@ A reference that names no record passes on no label. If a lookup fails or runs o
 it are labelled `UNRESOLVED`, and the other records are not affected. No lookup ever fails a request.
 """
 
-import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -27,9 +26,10 @@ from p2pledger.fhir.code_tables import CodeTable, Labels, tag_labels
 from p2pledger.fhir.inheritance import Link, RecordLinks, Step, inherited, links, steps_from_referrer, steps_from_target
 from p2pledger.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.labels.belonging import BelongingLookup, Surroundings
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
 from p2pledger.gateway.labels.found import Key, key_of
-from p2pledger.gateway.labels.referrers import REFERRERS, categories_of
+from p2pledger.gateway.labels.referrers import REFERRERS, categories_of, types_of
 from p2pledger.gateway.labels.sharing import SHARED_S_MAX, SharedLookups
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
@@ -55,26 +55,6 @@ SETTLED_S = 60.0
 """How long after its last change a record may be labelled with shared lookups. They would miss a report that has come
 with it. The time covers the server's transaction, and the difference between the two clocks.
 """
-_ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
-_TYPE = re.compile(r"[A-Z][A-Za-z]{1,63}")
-_TARGET_TYPES: Mapping[str, tuple[str, ...]] = {
-    "appointment": ("Appointment",),
-    "basedOn": ("ServiceRequest", "MedicationRequest", "CarePlan"),
-    "context": ("Encounter", "EpisodeOfCare"),
-    "encounter": ("Encounter",),
-    "episodeOfCare": ("EpisodeOfCare",),
-    "imagingStudy": ("ImagingStudy",),
-    "medicationReference": ("Medication",),
-    "result": ("Observation",),
-    "specimen": ("Specimen",),
-}
-"""Where to look for the target of a reference that gives no type, by the name of its element."""
-_COMMON_TYPES = (
-    *("AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device", "DiagnosticReport"),
-    *("DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy", "Immunization", "Observation"),
-    *("MedicationAdministration", "MedicationRequest", "MedicationStatement", "Procedure", "ServiceRequest"),
-)
-"""Where to look if the element does not tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +177,8 @@ class LabelLookup:
         self.items = items
         self.has_failed = False
         """Whether a lookup has failed, so that asking again later might resolve more."""
+        self.may_lack_permitted = False
+        """Whether that was a lookup of visits, which a permission for a stay needs in order to cover its wards."""
         self._labeller, self._policy, self._fetcher = labeller, labeller.policy, fetcher
         self._answer: list[_Record] = []
         self._has_new_records = False
@@ -214,6 +196,13 @@ class LabelLookup:
     async def label_items(self) -> None:
         """Find the items' own labels, without asking the upstream server."""
         self._answer = await self._label_by_content(self.items)
+
+    async def surroundings(self, items: Sequence[ExtractedResource], *, only_visits: bool) -> Surroundings:
+        """Return the graph of what some of the items may belong to, for consents that name visits or records."""
+        found = await BelongingLookup(self._fetcher, items).surroundings(only_visits=only_visits)
+        self.has_failed |= bool(found.incomplete)
+        self.may_lack_permitted |= only_visits and bool(found.incomplete)
+        return found
 
     async def complete(self, places: Sequence[int]) -> list[tuple[str, ...]]:
         """Return the full labels of the items at these positions. Nothing is looked up for the other items."""
@@ -258,10 +247,10 @@ class LabelLookup:
     def _needs(self, heir: _Record) -> Iterator[_Need]:
         """Yield what has to be known for a record's labels, up to the step that is needed."""
         is_wide, last = self._policy.is_wide, heir.needed or 0
-        if heir.may_be_old and _ID.fullmatch(heir.key[1]):
+        if heir.may_be_old and types_of(Link(*heir.key)):
             yield _Need(heir, [*Step], *heir.key)
         for link in heir.links:
-            for kind in _types_of(link):
+            for kind in types_of(link):
                 if steps := [one for one in steps_from_target(kind, heir.related, is_wide=is_wide) if one <= last]:
                     yield _Need(heir, steps, kind, link.name, is_guess=link.kind is None)
         for kind in REFERRERS.get(heir.key[0], ()):
@@ -306,15 +295,6 @@ class LabelLookup:
 
         unparsed = [item for item in items if not item.has_derived(links)]
         return await compute(lambda: [*map(label, items, answers)], unparsed)
-
-
-def _types_of(link: Link) -> Sequence[str]:
-    """Return the types among which to look for a link's target. There are none if it can name no record."""
-    if "|" not in link.name and not _ID.fullmatch(link.name):
-        return ()
-    if link.kind is None:
-        return _TARGET_TYPES.get(link.element, _COMMON_TYPES)
-    return (link.kind,) if _TYPE.fullmatch(link.kind) else ()
 
 
 def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:

@@ -3,6 +3,7 @@
 Where a server has no such search and a chart is too long to list, `narrowed` says where in the chart to look instead.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, timedelta
@@ -12,6 +13,7 @@ from itertools import pairwise
 from p2pledger.fhir.code_systems import LOINC
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.default_codes import sensitive_loinc_codes
+from p2pledger.fhir.inheritance import Link
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.references import any_of
@@ -41,12 +43,49 @@ REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 """For each type, the types that can pass labels to it by referring to it, with the R4 search parameters that find such
 references. Where R4 has none, the patient's records of that type are listed.
 """
+ALL_REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
+    **REFERRERS,
+    "Condition": {"Encounter": ("diagnosis", "reason-reference")},
+    "Procedure": {"Encounter": ("diagnosis", "reason-reference")},
+    "DocumentReference": {"DocumentReference": ("relatesto",)},
+    "Composition": {"Composition": ("related-ref",)},
+}
+"""The same, and the references that pass on only an exclusion (`fhir.belonging`)."""
+_ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
+_TYPE = re.compile(r"[A-Z][A-Za-z]{1,63}")
+_TARGET_TYPES: Mapping[str, tuple[str, ...]] = {
+    "appointment": ("Appointment",),
+    "basedOn": ("ServiceRequest", "MedicationRequest", "CarePlan"),
+    "context": ("Encounter", "EpisodeOfCare"),
+    "encounter": ("Encounter",),
+    "episodeOfCare": ("EpisodeOfCare",),
+    "imagingStudy": ("ImagingStudy",),
+    "medicationReference": ("Medication",),
+    "result": ("Observation",),
+    "specimen": ("Specimen",),
+}
+"""Where to look for the target of a reference that gives no type, by the name of its element."""
+_COMMON_TYPES = (
+    *("AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device", "DiagnosticReport"),
+    *("DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy", "Immunization", "Observation"),
+    *("MedicationAdministration", "MedicationRequest", "MedicationStatement", "Procedure", "ServiceRequest"),
+)
+"""Where to look if the element does not tell."""
 _MARGINS = (timedelta(days=31), timedelta(days=2))
 """How far from a result its reports and panels are looked for. Both should be dated by their specimen."""
 _PERIODS_MAX = 8
 _WITH_SENSITIVE_PANELS = frozenset({"laboratory", "social-history", "survey"})
 _CODES_AT_ONCE = 100
 """The most codes in one search. A hundred keep the URL below 4 KiB."""
+
+
+def types_of(link: Link) -> Sequence[str]:
+    """Return the types among which to look for a link's target. There are none if it can name no record."""
+    if "|" not in link.name and not _ID.fullmatch(link.name):
+        return ()
+    if link.kind is None:
+        return _TARGET_TYPES.get(link.element, _COMMON_TYPES)
+    return (link.kind,) if _TYPE.fullmatch(link.kind) else ()
 
 
 def categories_of(item: ExtractedResource) -> tuple[str, ...]:

@@ -38,7 +38,7 @@ from p2pledger.gateway.upstream.charts import ChartRecord, patient_records
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileSearch
-from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.upstream.notices import IN_DOUBT, failures_among
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -141,7 +141,9 @@ class MemberRequests:
             for request in requests
         )
         listed = tuple(name_hash(ask.search.pid, name_of(item)) for item in prediction.items)
-        note = SecretBox(self.key).encrypt(encode(ChartNote(OfferNote(request_hash, parts, len(listed)), listed)))
+        # Our gateways of earlier releases open the note too, so a warning is listed like a name, which they ignore.
+        names = (*listed, *(name_hash(ask.search.pid, one) for one in prediction.warnings))
+        note = SecretBox(self.key).encrypt(encode(ChartNote(OfferNote(request_hash, parts, len(listed)), names)))
         offer = Offer(tuple(one.operation for one in requests), bytes(note))
         return ChartOffer(offer, any(one.should_allow for one in requests))
 
@@ -157,7 +159,7 @@ class MemberRequests:
         results = await self._results(ask)
         lookup = await self.labeller.begin(results.patient, [one.item for one in results.records], requester.purpose)
         prediction = await chart.predict(requester, lookup)
-        if prediction.warnings:  # An offer cannot say that it is incomplete.
+        if failures_among(prediction.warnings):  # The reader should try again instead of getting less.
             raise RequestError(NO_UPSTREAM)
         if results.file is not None and prediction.hidden:  # The offer must be that for a missing file.
             return await chart.predict(requester, await self.labeller.begin(results.patient, [], requester.purpose))
@@ -262,6 +264,7 @@ class MemberRequests:
         query = self._query(search, requester)
         page = (await gate.select(query, offered, _part(ask), open_page)).with_warnings(results.warnings)
         warnings = [_DUPLICATE] if await self.directory.merged(results.patient) else []
+        warnings += [IN_DOUBT] * (name_hash(search.pid, IN_DOUBT) in listed)
         try:
             directory = [] if results.ranking is None else await self._directory(query, page)
         except RequestError:

@@ -16,6 +16,7 @@ from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.people.charts import Charts
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
@@ -154,9 +155,10 @@ class MemberDirectory:
         items: Sequence[ExtractedResource],
         consents: Sequence[Consent],
         labels: Sequence[Sequence[str]],
+        lookup: LabelLookup | None = None,
     ) -> ChartIndex:
         """Return the handles by which consents refer to these records, which have these labels."""
-        return await self.handles.index(pid, items, consents, labels)
+        return await self.handles.index(pid, items, consents, labels, lookup)
 
     async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary record of this type, without labels, such as any chart might have."""

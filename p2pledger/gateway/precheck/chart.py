@@ -22,6 +22,7 @@ from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.http.errors import RequestError
 from p2pledger.judge.chain_judge import AskedChain, Case
+from p2pledger.judge.merged_charts import is_closed_by_merge
 from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.codec import Value
@@ -39,6 +40,7 @@ from p2pledger.records.request_search import (
 )
 from p2pledger.records.staff_access import without_basis
 from p2pledger.records.tickets import Ticket
+from p2pledger.records.wholes import with_wholes
 from p2pledger.wallet.consents import ConsentCard
 
 
@@ -186,6 +188,10 @@ class Chart:
         query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
         return query.normal().extent != "none" or query.sensitive().extent != "none"
 
+    def is_closed_by_merge(self, requester: Requester) -> bool:
+        """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
+        return is_closed_by_merge(ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting))
+
     def opens_all_sensitive(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
         query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
@@ -218,11 +224,15 @@ class Chart:
         allowed, who = dict[tuple[int, ...], Trial](), requester.applicant
 
         def is_allowed(group: RecordGroup) -> bool:
+            some = index.at(group.places)
             try:
-                operation = _unsigned(requester, index.at(group.places), group.variant)
+                operation = _unsigned(requester, some, group.variant)
             except InvalidInput:
                 return False
-            if is_ok := decide(operation, who).code is Code.OK:
+            decision = decide(operation, who)
+            if wholes := some.wholes:
+                decision = self.judge.restrict(decision, with_wholes(operation, wholes), who)
+            if is_ok := decision.code is Code.OK:
                 allowed[group.places] = Trial(operation, frozenset(group.places), group.variant)
             return is_ok
 

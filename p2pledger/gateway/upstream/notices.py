@@ -9,6 +9,14 @@ from p2pledger.gateway.search.definitions import values_at
 
 WITHHELD = "The upstream server gives a standing notice that it may withhold some records from the gateway."
 BY_CATEGORY = "The upstream server lists some types only by category, so records in other categories may be missing."
+IN_DOUBT = (
+    "This answer is incomplete: records whose visit or author is unclear are withheld, because a restriction may cover "
+    "them. Ask the patient, or break the glass in an emergency."
+)
+CLOSED_BY_MERGE = (
+    "This answer may be incomplete: a merged chart is closed, because the patient has restricted a part of her other "
+    "chart. She can reopen it. In an emergency, break the glass."
+)
 _INCOMPLETE = frozenset(
     {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}
     | {"not-supported"}
@@ -53,4 +61,4 @@ def incomplete_warning(resource_type: str) -> str:
 
 def failures_among(warnings: Iterable[str]) -> list[str]:
     """Return the warnings that report a failure. The others report a lasting trait, which a retry cannot change."""
-    return [one for one in warnings if one not in (WITHHELD, BY_CATEGORY)]
+    return [one for one in warnings if one not in (WITHHELD, BY_CATEGORY, IN_DOUBT, CLOSED_BY_MERGE)]

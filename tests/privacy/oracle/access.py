@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from enum import IntEnum
 
+from tests.privacy.oracle import belonging
 from tests.privacy.oracle.consents import ANYBODY, Consent, Merge, Selection
 from tests.privacy.oracle.labels import Labelling
 from tests.privacy.oracle.readers import (
@@ -376,12 +377,35 @@ class Access(Labelling):
         excluded = restriction.excludes
         if excluded is None or excluded.kind in ("person", "purpose"):
             return Verdict.of(_denies_all(restriction, caller, self.purpose(caller)))
+        if restriction.chart == record.chart and excluded.kind in ("visit", "record"):
+            return self._is_hidden_with(excluded, record)
         if restriction.chart == record.chart:
             return self.selects(excluded, record, labels, is_exclusion=True)
         if excluded.kind == "year":  # The chain cannot tell which earlier records lasted into that year.
             is_earlier = record.day is not None and record.day < excluded.value
             return EITHER if is_earlier else self.selects(excluded, record, labels, is_exclusion=True)
         return Verdict.of(labels or excluded.kind != "label")
+
+    def _is_hidden_with(self, excluded: Selection, record: Record) -> Verdict:
+        """An exclusion covers earlier versions, and what exists only for the records that she has excluded."""
+        current = self.looked_up(record).state.current
+        latest = self.state.current.get(record.name, record)
+        own = max(self._is_named_by(excluded, one) for one in (record, latest))
+        if excluded.kind == "visit" and record.targets("encounter"):
+            return own
+        every = {one.excludes for one in self.state.consents if one.excludes and one.chart == record.chart}
+
+        def by_wholes(exclusions: Iterable[Selection]) -> list[Verdict]:
+            some = [one for one in exclusions if one.kind in ("visit", "record")]
+            found = belonging.wholes(latest, current, lambda x: any(self._is_named_by(one, x) for one in some))
+            return [self._is_named_by(excluded, x) for x in found if (excluded.kind, x.type) != ("record", "Encounter")]
+
+        # The manual leaves open what becomes of a part whose wholes are hidden by different restrictions.
+        return max(own, min(by_wholes([excluded]), default=NO), min(EITHER, max(by_wholes(every), default=NO)))
+
+    def _is_named_by(self, excluded: Selection, record: Record) -> Verdict:
+        orders = belonging.orders(record, self.state.current) if excluded.kind == "visit" else []
+        return max(self.selects(excluded, one, frozenset(), is_exclusion=True) for one in (record, *orders))
 
     def selects(self, some: Selection, record: Record, labels: frozenset[str], *, is_exclusion: bool) -> Verdict:
         """In case of doubt, an exclusion covers more and a permission covers less."""
@@ -414,7 +438,10 @@ class Access(Labelling):
             return YES if link.target == name and is_exclusion else EITHER
         found = self._leads_to(target, elements, name, is_exclusion=is_exclusion)
         is_apart = self.state.settings.in_vault(record.site) and target.arrival != record.arrival
-        if link.by == "number" or is_apart:  # The product may be unable to tell which one is meant.
+        is_looked_up = target.type == "Encounter" and not self.state.settings.in_vault(record.site)
+        if (
+            link.by == "number" and not is_looked_up
+        ) or is_apart:  # The product may be unable to tell which one is meant.
             return max(found, EITHER) if is_exclusion else min(found, EITHER)
         return found
 

@@ -79,7 +79,11 @@ class Judge:
         for earlier in self.transcript.states_between(max(since_s, min(own)), exchange.start_s) if own else ():
             if unseen := frozenset(one for one in now.records[len(earlier.records) :] if one.site == OURS):
                 fresh, stale = self.oracle(now), self.oracle(replace(now, unseen=unseen))
-                if any(fresh.labels(one) != stale.labels(one) for one in now.current.values()):
+                has_links = any(one.links for one in unseen)
+                may_hide = has_links and any(
+                    x.excludes and x.excludes.kind in ("visit", "record") for x in now.consents
+                )
+                if may_hide or any(fresh.labels(one) != stale.labels(one) for one in now.current.values()):
                     yield unseen
 
     def oracle(self, state: State) -> Oracle:

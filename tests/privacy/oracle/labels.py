@@ -60,8 +60,12 @@ class Labelling:
 
     def labels(self, record: Record) -> Labels:
         """Return a version's labels. An earlier version is at least as sensitive as the current one."""
-        is_stale = self.state.unseen and self.state.current[record.name].is_settled
-        return (self._as_looked_up if is_stale else self)._by_name[record.name] | self.own_labels(record)
+        return self.looked_up(record)._by_name[record.name] | self.own_labels(record)
+
+    def looked_up(self, record: Record) -> "Labelling":
+        """Return the chart as the lookups for this record have seen it."""
+        is_stale = self.state.unseen and self.state.current.get(record.name, record).is_settled
+        return self._as_looked_up if is_stale else self
 
     def own_labels(self, record: Record) -> Labels:
         own = frozenset([record.label] if record.label else [])

@@ -1,0 +1,128 @@
+"""Find the records in a vault that belong to an excluded visit or record, by links that their leaves cannot express.
+
+The rules are in `fhir.belonging`. A manifest has no references, so the records are decrypted and their links cached.
+Nothing is opened for a patient who has excluded no visit and no record.
+"""
+
+import json
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from cachetools import LRUCache
+
+from p2pledger.fhir.belonging import ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.fhir.inheritance import Link
+from p2pledger.fhir.origins import UNKNOWN
+from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry, copies_of, encounter_name
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import Lineage
+from p2pledger.records.wholes import Whole
+
+_RECORDS_MAX = 100_000
+"""How many records' links are cached, at about a kilobyte each."""
+_CHARTS_MAX = 256
+Wholes = Mapping[RecordRef, frozenset[Whole]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Stored:
+    ref: RecordRef
+    entry: ManifestEntry
+    ties: RecordTies
+    is_readable: bool
+
+
+class ChartWholes:
+    """Follows the links in one vault's charts. It is thread-safe."""
+
+    def __init__(self, vault: Vault, *, can_decrypt: bool) -> None:
+        """A failover replica cannot decrypt, and withholds whatever might be a part of something excluded."""
+        self._vault, self._can_decrypt, self._lock = vault, can_decrypt, threading.Lock()
+        self._ties = LRUCache[bytes, RecordTies](_RECORDS_MAX)
+        self._charts = LRUCache[bytes, tuple[object, Wholes]](_CHARTS_MAX)
+
+    def of(self, pid: bytes, excluded: Whole) -> Wholes:
+        """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
+        manifests = [*self._vault.chart(pid)]
+        version = excluded, {(one.batch_id, len(one.entries)) for one in manifests}
+        with self._lock:
+            known = self._charts.get(pid)
+        if known is not None and known[0] == version:
+            return known[1]
+        stored = [one for manifest in manifests for one in self._stored(manifest)]
+        found = _wholes(stored, manifests, excluded)
+        if not self._can_decrypt or all(one.is_readable for one in stored):  # A damaged record may be repaired.
+            with self._lock:
+                self._charts[pid] = version, found
+        return found
+
+    def _stored(self, manifest: Manifest) -> Iterator[_Stored]:
+        addresses = manifest.links
+        for entry in manifest.entries:
+            with self._lock:
+                ties = self._ties.get(entry.object)
+            if ties is None and (ties := self._read(manifest, entry, addresses.get(entry.index, {}))) is not None:
+                with self._lock:
+                    self._ties[entry.object] = ties
+            yield _Stored(manifest.ref(entry.index), entry, ties or _by_manifest(entry), ties is not None)
+
+    def _read(self, manifest: Manifest, entry: ManifestEntry, addresses: Mapping[str, str]) -> RecordTies | None:
+        """Return a record's links, with its `urn:` addresses resolved, or None if it cannot be decrypted."""
+        stated = _by_manifest(entry)
+        if entry.media_type != FHIR_JSON or entry.resource_type == "Binary":
+            return stated
+        if not self._can_decrypt:
+            return None
+        try:
+            data = self._vault.open_entry(manifest, entry)
+        except Rejected:
+            return None
+        ties = RecordTies.of(ExtractedResource(0, data, json.loads(data, parse_float=str)))
+        meant = {local_id(address): target.partition("/")[2] for address, target in addresses.items()}
+        links = tuple((tie, replace(one, name=meant.get(one.name, one.name))) for tie, one in ties.links)
+        return replace(ties, id=stated.id, names=ties.names | stated.names, links=links)
+
+
+def _by_manifest(entry: ManifestEntry) -> RecordTies:
+    name, visits = entry.resource_id or "", [(Tie.VISIT, Link("Encounter", entry.encounter))] if entry.encounter else []
+    return RecordTies(entry.resource_type, name, frozenset([name]), tuple(visits))
+
+
+def _wholes(stored: Sequence[_Stored], manifests: Sequence[Manifest], excluded: Whole) -> Wholes:
+    lineage, places = Lineage(manifests), {one.ref: place for place, one in enumerate(stored)}
+    handles = {one.name: one.handle for manifest in manifests for one in manifest.handles if one.kind != "label"}
+    later = ((place, lineage.later(ref)) for ref, place in places.items())
+    graph = ChartGraph([one.ties for one in stored], {x: places[ref] for x, ref in later if ref and ref in places})
+
+    def by_name(place: int) -> set[Whole]:
+        first, copies = lineage.first(stored[place].ref), handles.get(copies_of(stored[place].entry), b"")
+        return excluded.record_among(record_handle(first.batch_id, first.index), copies)
+
+    def by_visit(place: int) -> set[Whole]:
+        in_leaf, visits = stored[place].entry.encounter or UNKNOWN, graph.visits(place)
+        found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
+        is_unclear = stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters
+        return found | {Whole(excluded.encounters).in_doubt()} if is_unclear else found
+
+    marks = graph.hidden_with(by_name, by_visit)
+    _mark_possible_parts(stored, marks)
+    return {one.ref: frozenset(found) for one, found in zip(stored, marks, strict=True) if found}
+
+
+def _mark_possible_parts(stored: Sequence[_Stored], marks: Sequence[set[Whole]]) -> None:
+    """Mark the records that could be parts of an excluded record which cannot be decrypted.
+
+    Those are the records of a fitting type that name the same visit, or that name none and are of the same month.
+    """
+    pairs = [(one.entry, found) for one, found in zip(stored, marks, strict=True) if found and not one.is_readable]
+    unread = {(x.resource_type, x.encounter, x.month, whole.in_doubt()) for x, found in pairs for whole in found}
+    for kind, visit, month, whole in unread:
+        for one, found in zip(stored, marks, strict=True):
+            is_near = one.entry.encounter == visit if one.entry.encounter else one.entry.month == month
+            if is_near and may_have_part(kind, one.entry.resource_type):
+                found.add(whole)

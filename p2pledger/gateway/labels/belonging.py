@@ -1,0 +1,97 @@
+"""Fetch the visits and other records that an answer's records may belong to. The rules are in `fhir.belonging`.
+
+The requests go through the answer's `Fetcher`, so whatever the labels need too is fetched only once.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from p2pledger.fhir.belonging import LETTERS, ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.fhir.inheritance import Link
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
+from p2pledger.gateway.labels.found import Key, key_of
+from p2pledger.gateway.labels.referrers import ALL_REFERRERS, types_of
+from p2pledger.primitives.codec import Value
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """The graph around some records, which come first in it."""
+
+    graph: ChartGraph
+    incomplete: frozenset[int]
+    """The records for which a lookup has failed, so that they could belong to anything."""
+
+
+class _Need(Value, frozen=True):
+    place: int
+    kind: str
+    link: Link | None
+    """None stands for all records of this type that refer to the record."""
+    is_for_visit: bool = False
+    """Whether nothing but the visit of what is found matters."""
+
+
+class BelongingLookup:
+    """One walk from some records to all that they may belong to."""
+
+    def __init__(self, fetcher: Fetcher, items: Sequence[ExtractedResource]) -> None:
+        self._fetcher, self._items = fetcher, [*items]
+        self._current = {key_of(x): place for place, x in enumerate(items) if x.around.get("type") == "searchset"}
+        """Where each record's current version is. One that no search has found may be an earlier version."""
+        self._incomplete = set[int]()
+
+    async def surroundings(self, *, only_visits: bool) -> Surroundings:
+        """Look the records up, in one batch for each type and step. A permission depends on `only_visits`."""
+        followed, waiting = set[tuple[int, bool]](), {(place, only_visits) for place in range(len(self._items))}
+        while waiting:
+            followed |= waiting
+            needs = [need for one in sorted(waiting) for need in self._needs(*one)]
+            await self._fetch(needs)
+            waiting = {(self._add(item), need.is_for_visit) for need in needs for item in self._found(need)} - followed
+        latest = ((place, self._current.get(key_of(item), place)) for place, item in enumerate(self._items))
+        ties = [item.derived(RecordTies.of) for item in self._items]
+        return Surroundings(ChartGraph(ties, {x: y for x, y in latest if x != y}), frozenset(self._incomplete))
+
+    def _needs(self, place: int, only_visits: bool) -> Iterator[_Need]:
+        record = self._items[place].derived(RecordTies.of)
+        for link in record.targets(Tie.VISIT) if only_visits else record.targets(Tie.VISIT, Tie.ORDER):
+            yield from (_Need(place, kind, link, is_for_visit=True) for kind in types_of(link))
+        if only_visits or record.kind == "Patient":
+            return
+        itself = [] if (record.kind, record.id) in self._current else [Link(record.kind, record.id)]
+        for link in (*itself, *record.targets(Tie.VERSION, Tie.SUBJECT)):
+            yield from (_Need(place, kind, link) for kind in types_of(link))
+        for kind in ALL_REFERRERS.get(record.kind, ()):
+            is_settled = kind == "Encounter" and (record.is_lasting or record.targets(Tie.VISIT))
+            if record.kind in LETTERS or (may_have_part(kind, record.kind) and not is_settled):
+                yield _Need(place, kind, None)
+
+    async def _fetch(self, needs: Sequence[_Need]) -> None:
+        wanted = defaultdict[str, Wanted](Wanted)
+        for need in needs:
+            if need.link is None:
+                wanted[need.kind].referring_to.append(self._items[need.place])
+            elif (need.kind, need.link.name) not in self._current:
+                (wanted[need.kind].names if need.link.kind else wanted[need.kind].guesses).add(need.link.name)
+        await self._fetcher.fetch(wanted)
+
+    def _found(self, need: _Need) -> Sequence[ExtractedResource]:
+        if need.link is None:
+            found = self._fetcher.referring(need.kind, self._items[need.place])
+        elif (key := (need.kind, need.link.name)) in self._current:
+            found = [self._items[self._current[key]]]
+        else:
+            found = self._fetcher.named(key)
+        if found is None:
+            self._incomplete.add(need.place)
+        return found or ()
+
+    def _add(self, item: ExtractedResource) -> int:
+        key: Key = key_of(item)
+        if key not in self._current:
+            self._current[key] = len(self._items)
+            self._items.append(item)
+        return self._current[key]

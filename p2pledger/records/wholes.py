@@ -1,0 +1,59 @@
+"""Describe the excluded visits and records that a record belongs to (`fhir.belonging`), for the hospital's judge.
+
+A Merkle leaf has room for one visit, and cannot know of a report that arrives later. The chain is told only about the
+record itself, and the hospital tests the patient's restrictions against its wholes as well.
+"""
+
+from collections.abc import Collection, Iterable
+
+from msgspec import structs
+
+from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
+from p2pledger.primitives.codec import Value
+
+
+class Whole(Value, frozen=True):
+    """Some visits and records, by the handles with which consents name them."""
+
+    encounters: frozenset[bytes] = frozenset()
+    records: frozenset[bytes] = frozenset()
+    compartments: frozenset[bytes] = frozenset()
+    """The handles that stand for all copies of those records."""
+    is_in_doubt: bool = False
+    """Whether the record merely might belong to them."""
+
+    @staticmethod
+    def excluded_by(consents: Iterable[Consent]) -> "Whole":
+        """Return all that consents deny to any reader, given in the form of `older_form.with_exclusions`."""
+        scopes = list[ConsentGrant | PolicyException]()
+        for terms in (one.terms for one in consents if one.revoked is None):
+            scopes += terms.exceptions if terms.base == "permit" else [terms]
+        records = frozenset(handle for one in scopes for handle in one.records)
+        copies = frozenset(handle for one in scopes for handle in one.compartments or () if records)
+        return Whole(frozenset(handle for one in scopes for handle in one.encounters), records, copies)
+
+    def __bool__(self) -> bool:
+        return bool(self.encounters or self.records or self.compartments)
+
+    def visits_among(self, handles: Iterable[bytes]) -> set["Whole"]:
+        """Return a whole for each of these visits that is in this one."""
+        return {Whole(frozenset([one])) for one in self.encounters.intersection(handles)}
+
+    def record_among(self, record: bytes, copies: bytes) -> set["Whole"]:
+        """Return a whole for the record with these two handles, if it is in this one."""
+        found = Whole(records=self.records & {record}, compartments=self.compartments & {copies})
+        return {found} if found else set()
+
+    def in_doubt(self) -> "Whole":
+        """Return the whole of a record that might belong to any of this."""
+        return structs.replace(self, is_in_doubt=True)
+
+
+def with_wholes(request: AccessRequest, wholes: Collection[Whole]) -> AccessRequest:
+    """Return a request as restrictions must see it. What it leaves undeclared already matches every restriction."""
+    return structs.replace(
+        request,
+        encounters=request.encounters and (*request.encounters, *(x for one in wholes for x in one.encounters)),
+        records=request.records and (*request.records, *(x for one in wholes for x in one.records)),
+        compartments=(*request.compartments, *(x for one in wholes for x in one.compartments)),
+    )

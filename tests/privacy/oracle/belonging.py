@@ -1,0 +1,34 @@
+"""What is hidden with an excluded visit or record, by the table in docs/consents.md."""
+
+from collections.abc import Callable, Mapping
+
+from tests.privacy.oracle.records import Record
+
+_PARTS = {
+    "Observation": ("result", "hasMember"),
+    "ServiceRequest": ("basedOn",),
+    "Specimen": ("specimen",),
+    "ImagingStudy": ("imagingStudy", "derivedFrom"),
+    "Appointment": ("appointment",),
+    "Media": ("media", "derivedFrom"),
+    "Medication": ("medicationReference",),
+}
+"""The types that can exist only for other records, with the elements by which those name them."""
+
+
+def wholes(record: Record, current: Mapping[str, Record], is_hidden: Callable[[Record], bool]) -> list[Record]:
+    """Return the hidden records that a record exists for, or none if it also serves a visible one."""
+    found, reached = [], [record]
+    for part in reached:
+        users = [one for one in current.values() if part.name in one.targets("", *_PARTS.get(part.type, ()))]
+        if not users:
+            return []
+        found += filter(is_hidden, users)
+        reached += (one for one in users if not is_hidden(one) and one not in reached)
+    return found
+
+
+def orders(record: Record, current: Mapping[str, Record]) -> list[Record]:
+    """Return the orders whose visit counts as that of a result, because it names none."""
+    names = [] if record.targets("encounter") else record.targets("basedOn")
+    return [current[one] for one in names if one in current and one.startswith("ServiceRequest/")]
