@@ -57,6 +57,9 @@ def _check_obstacles(health: Checkup, home: Home, unfinished: Sequence[Erasure])
             health.note(f"{name} waits for its operator", "see 'p2pledger erase --help', or set vault.auto_erase")
         elif own in one.missing and reason:
             health.fail(f"{name} cannot be certified: {reason}", "correct that; the vault service keeps trying")
+        elif own in one.missing and one.custodian != own:
+            remedy = "if none comes, ask it for the file from 'erase run --order-to', and run 'p2pledger erase replica'"
+            health.note(f"{name} waits for its custodian's order", remedy)
         elif reason:
             remedy = "if it does not erase by itself, send it the file from 'p2pledger erase run --order-to'"
             health.note(f"{name} waits for a holder of copies: {reason}", remedy)

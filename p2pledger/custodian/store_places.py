@@ -40,6 +40,11 @@ class StorePlace:
         for register in self._registers:
             register.unlink(missing_ok=True)
 
+    def begin_again(self) -> None:
+        """Let a restore fill an empty folder. The earlier store stays unaccounted for, as it may only be unmounted."""
+        for folder in () if self.home.config.vault.store else filter(store_ids.is_bare_mount_point, self.folders):
+            store_ids.note_folder(folder)
+
     def require_present(self) -> None:
         """Raise Unavailable if the folder is a bare mount point, or was left behind by a move to a bucket."""
         if bucket := self.home.config.vault.store:

@@ -7,11 +7,13 @@ object lock is never bypassed. All calls block, and raise StoreError.
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
+from xml.etree import ElementTree
 
 from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
 
 _SILENCE_S, _DROPPED_MAX = 20, 10
+_FOLLOWING = "TargetsThatFollowDeletions"
 _NEEDS = (
     "The credentials need s3:ListBucketVersions, s3:GetObjectVersion, s3:DeleteObjectVersion and "
     "s3:GetReplicationConfiguration. A version under a legal hold or a retention period stays until that ends"
@@ -60,6 +62,7 @@ class BucketVersions:
         with self._explaining(address.name):
             endpoint = address.endpoint or None
             self._s3: Any = Session().create_client("s3", address.region, endpoint_url=endpoint, config=config)
+        self._s3.meta.events.register("before-parse.s3.GetBucketReplication", _note_following)
 
     def are_kept(self, unused_key: str) -> bool:
         """Find out by deleting an object whether versioning is or has been on. Asking would need a further right."""
@@ -139,7 +142,12 @@ class BucketVersions:
                 if error.response["ResponseMetadata"]["HTTPStatusCode"] not in (404, 405, 501):
                     raise
                 return []
-        targets = (rule["Destination"]["Bucket"] for rule in found.get("ReplicationConfiguration", {}).get("Rules", ()))
+        targets = [rule["Destination"]["Bucket"] for rule in found.get("ReplicationConfiguration", {}).get("Rules", ())]
+        if beyond := [one for one in targets if ":s3:::" not in one and one not in found[_FOLLOWING]]:
+            raise VersionsRemain(
+                f"the bucket {self._name} is replicated to {beyond[0]}, which would keep the old versions. Have that "
+                "rule replicate the deletion of versions (DeleteReplication)"
+            )
         return sorted({one.partition(":s3:::")[2] for one in targets} - {"", self._name})
 
     @contextmanager
@@ -149,6 +157,15 @@ class BucketVersions:
         except self._errors as error:
             reason = str(error)[:300].rstrip(".")
             raise VersionsRemain(f"old versions may remain in the bucket {bucket}: {reason}. {_NEEDS}") from error
+
+
+def _note_following(response_dict: dict[str, Any], customized_response_dict: dict[str, Any], **_: object) -> None:
+    """Add the targets to which MinIO replicates the deletion of a version. botocore drops that part of a rule."""
+    following = customized_response_dict[_FOLLOWING] = set[str | None]()
+    with suppress(ElementTree.ParseError):  # botocore reports that.
+        for rule in ElementTree.fromstring(response_dict["body"]).iterfind("{*}Rule"):  # noqa: S314 - as botocore does
+            if rule.findtext("{*}Status") == rule.findtext("{*}DeleteReplication/{*}Status") == "Enabled":
+                following.add(rule.findtext("{*}Destination/{*}Bucket"))
 
 
 def _versions_in(page: dict[str, Any], key: str) -> Iterator[_Version]:

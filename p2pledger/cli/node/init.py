@@ -40,7 +40,7 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
       p2pledger node init --home city --name "City Hospital" --kind hospital \\
           --card city.json
     """
-    from p2pledger.node.config import VAULT_DEFAULTS
+    from p2pledger.node.config import AUTO_ERASE
     from p2pledger.node.genesis.ceremony import card_to_json, init_member
     from p2pledger.node.home.home import write_new
 
@@ -49,8 +49,7 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
     _require_new(card_path, session.home)
     identifier = bytes.fromhex(organisation) if organisation else None
     card = init_member(session.home, name, kind, identifier, session.organisation_keys)
-    defaults = b"# Defaults for [vault]. Settings in config.toml override them.\nauto_erase = true\n"
-    write_new(session.home / VAULT_DEFAULTS, defaults)
+    write_new(session.home / AUTO_ERASE, b"")
     text = card_to_json(card)
     if card_path is not None:
         write_new(card_path, text.encode())

@@ -99,7 +99,7 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
 
     backups = _backups(connection)
     found = _found(backups, set_id, folder)
-    StorePlace.own(connection.home()).accept_loss()
+    StorePlace.own(connection.home()).begin_again()
     files = backups.restore(found, _store(connection))
     connection.session.show({"set": set_id, "files": files})
     say("if you have run 'record reseal' since this backup, run it again: the restore has undone it")

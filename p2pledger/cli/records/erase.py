@@ -249,7 +249,11 @@ def _require_erased(connection: Connection, order: "EraseOrder") -> None:
     from p2pledger.custodian.store_places import StorePlace
 
     home = connection.home()
-    StorePlace(home, order.custodian).require_present()
+    (place := StorePlace(home, order.custodian)).require_present()
+    try:
+        place.require_only_store()
+    except Unavailable as error:  # Scripts that restore a lost vault and then erase must keep working.
+        say(f"warning: this certificate is also your word for an earlier store: {error}")
     is_own = order.custodian == home.card.organisation
     require_still_erased(order, own_store(home) if is_own else copies_of(home, order.custodian))
 

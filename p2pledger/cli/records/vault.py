@@ -242,7 +242,7 @@ def repair(connection: Connection, restore: bool) -> None:
     from p2pledger.custodian.store_places import StorePlace
 
     if restore:
-        StorePlace.own(connection.home()).accept_loss()
+        StorePlace.own(connection.home()).begin_again()
     organisation, ours = connection.organisation(), home_vault(connection, connection.home())
     home, replicas = connection.home(), _replicas(connection)
 

@@ -14,7 +14,7 @@ from os.path import normpath
 from pathlib import Path
 
 from p2pledger.node.application import rules_of
-from p2pledger.node.config import VAULT_DEFAULTS
+from p2pledger.node.config import AUTO_ERASE, VAULT_DEFAULTS
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
@@ -31,7 +31,7 @@ from p2pledger.store.settings import Location
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
-    *("staff.toml", "unclassified.csv", VAULT_DEFAULTS),
+    *("staff.toml", "unclassified.csv", VAULT_DEFAULTS, AUTO_ERASE),
     *("medicines.key", "sign_floor", "address-book", "lost-batches"),
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out

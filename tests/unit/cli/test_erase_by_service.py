@@ -4,11 +4,13 @@
 
 import json
 import shutil
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
+from botocore.awsrequest import AWSResponse
 
 from p2pledger.cli.common import clock
 from p2pledger.client.links import Node
@@ -21,10 +23,12 @@ from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import custodian_of
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.node.config import load_config
 from p2pledger.node.home.home import Home
 from p2pledger.node.settings_editor import store_setting
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.vault.bucket import BucketStore
+from p2pledger.vault.bucket_versions import BucketAddress, BucketVersions, VersionsRemain
 from p2pledger.vault.rights_wire import Correction, CorrectionRequest, DisputedRecord
 from p2pledger.vault.wire import EraseCopies
 from tests.s3 import serving_versions
@@ -177,3 +181,36 @@ def test_versions_that_an_earlier_release_left_are_erased_also_in_a_replicated_b
     hospital.run("erase", "recheck")
     assert [{goes, stays} & {*s3.versions(one)} for one in ("source", "target")] == [{stays}] * 2
     hospital.run("record", "open", f"{hospital.batch}/1")
+
+
+@pytest.mark.parametrize("status", ["Enabled", "Disabled"])
+def test_a_target_at_another_service_must_follow_deletions(s3, monkeypatch, status):
+    for name, value in s3.credentials.items():
+        monkeypatch.setenv(name, value)
+    rules = f"""<ReplicationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Rule><Status>Enabled</Status>
+        <DeleteReplication><Status>{status}</Status></DeleteReplication>
+        <Destination><Bucket>arn:minio:replication::1:far</Bucket></Destination></Rule></ReplicationConfiguration>"""
+    versions = BucketVersions(BucketAddress("records", s3.endpoint, "us-east-1"))
+    reply = AWSResponse(s3.endpoint, 200, {}, SimpleNamespace(stream=lambda: [rules.encode()]))
+    versions._s3.meta.events.register("before-send.s3.GetBucketReplication", lambda **_: reply)
+    with nullcontext() if status == "Enabled" else pytest.raises(VersionsRemain, match="1:far"):
+        versions.erase(["key"])
+
+
+def test_a_restore_into_a_bare_mount_point_does_not_give_up_the_volume(hospital):
+    hospital.folders[0].rename(hospital.town.file("volume"))
+    hospital.folders[0].mkdir(0o700)
+    hospital.run("vault", "backup", "restore", hospital.backup)
+    hospital.decide()
+    assert "has replaced another store" in serve(hospital.town) and missing(hospital) == [NAMES[0]]
+    hospital.folders[0].with_suffix(".ids").unlink()
+    serve(hospital.town)
+    assert missing(hospital) == []
+
+
+def test_a_new_member_erases_by_itself_without_a_setting_that_earlier_releases_refuse(tmp_path):
+    run("node", "init", "--home", home := tmp_path / "new", "--name", "New", "--kind", "hospital")
+    assert load_config(home / "config.toml", {}).vault.auto_erase
+    assert not any("auto_erase" in file.read_text() for file in home.glob("*.toml"))
+    (home / "config.toml").write_text("vault.auto_erase = false")
+    assert not load_config(home / "config.toml", {}).vault.auto_erase
