@@ -71,7 +71,7 @@ class Backups:
     def __init__(self, root: Path) -> None:
         """Raises ConfigError if the key directory is not private."""
         self._root = root
-        self.copy_due = root / "copy-due"
+        self.copy_due, self.key_folder_list = root / "copy-due", root / _COPIES
         make_private_folder(root)
 
     def sets(self) -> list[BackupSet]:
@@ -138,6 +138,11 @@ class Backups:
         roots = {one.path.parent.parent for one in self.sets()}
         return any(folder.parent not in roots for folder in self._key_folders())
 
+    def keys_beside_records(self) -> list[Path]:
+        """Return the folders of keys that a copy of a member's backup folder would take along with its records."""
+        roots = {one.path.parent.parent for one in self.sets() if one.manifests and one.path.parent.name == "vault"}
+        return [folder for folder in self._key_folders() if not roots.isdisjoint(folder.parents)]
+
     def _make(self, store: ObjectStore, folder: Path, now_ms: int, names: set[bytes] | None) -> BackupSet:
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
         partial = one.path.with_suffix(".partial")
@@ -164,7 +169,7 @@ class Backups:
         """Keep copies of the keys in this folder from now on. Raises ConfigError or StoreError."""
         make_private_folder(folder)
         folders = dict.fromkeys([*self._key_folders(), folder.absolute()])
-        put_private(self._root / _COPIES, b"".join(os.fsencode(one) + b"\n" for one in folders))
+        put_private(self.key_folder_list, b"".join(os.fsencode(one) + b"\n" for one in folders))
         sync_folder(self._root)
         self._copy_keys(folder)
 
@@ -179,7 +184,7 @@ class Backups:
                 create_private(folder / one.set_id.hex(), encode(one))
 
     def _key_folders(self) -> list[Path]:
-        listed = self._root / _COPIES
+        listed = self.key_folder_list
         lines = listed.read_bytes().splitlines() if listed.exists() else []
         return [Path(os.fsdecode(line)) for line in lines if line.strip()]
 
@@ -188,7 +193,7 @@ class Backups:
             if not folder.is_dir():
                 raise StoreError(
                     f"{folder} has copies of the backups' keys, but is out of reach. Mount it and run the command "
-                    f"again. If it was destroyed, remove its line from {self._root / _COPIES}"
+                    f"again. If it was destroyed, remove its line from {self.key_folder_list}"
                 )
         return folders
 

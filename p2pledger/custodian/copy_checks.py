@@ -73,6 +73,21 @@ async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: in
     return health
 
 
+async def check_backup_keys(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if the keys of the vault's backups are inside the backup folder, so that no copy of that folder is right."""
+    health = Checkup(home.card.name)
+    if home.layout.vault_backups.is_dir():
+        backups = Backups(home.layout.vault_backups)
+        for folder in await trio.to_thread.run_sync(backups.keys_beside_records, abandon_on_cancel=True):
+            health.fail(
+                f"its backups have their keys beside them, in {folder}. No erasure reaches a tape with those keys, and "
+                "a tape without them has no readable vault",
+                "name a folder at another site in backup.keys or with --keys, and make a backup. Then delete "
+                f"{folder}, and its line in {backups.key_folder_list}",
+            )
+    return health
+
+
 def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
     """Every backup of a member has one of its vault, even if that is empty. Before the first, the home's age counts."""
     sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []

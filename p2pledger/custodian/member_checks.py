@@ -7,7 +7,8 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.address_checks import check_addresses
 from p2pledger.custodian.checkup import Checkup
-from p2pledger.custodian.copy_checks import check_last_backup, check_log_copies
+from p2pledger.custodian.copy_checks import check_backup_keys, check_last_backup, check_log_copies
+from p2pledger.custodian.emergency_checks import check_emergency_openings
 from p2pledger.custodian.erasure_checks import check_erasures
 from p2pledger.custodian.label_checks import check_labels
 from p2pledger.custodian.people.checks import check_people
@@ -15,8 +16,10 @@ from p2pledger.custodian.record_checks import check_records
 from p2pledger.custodian.release_checks import check_release
 from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
+from p2pledger.custodian.staff_checks import check_staff_changes, check_staff_list
 from p2pledger.custodian.state_copy_checks import check_state_copies
-from p2pledger.custodian.store_checks import check_bucket, check_staff_changes, check_store
+from p2pledger.custodian.store_checks import check_bucket, check_store
+from p2pledger.custodian.vitals_checks import check_vitals
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -31,7 +34,10 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_shares,
     check_store,
     check_bucket,
+    check_staff_list,
     check_staff_changes,
+    check_emergency_openings,
+    check_vitals,
     check_erasures,
     check_records,
     check_labels,
@@ -42,6 +48,7 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_log_copies,
     check_state_copies,
     check_last_backup,
+    check_backup_keys,
 )
 _NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, check_last_backup)
 """The checks that are left to the node's home, if this is a further machine's folder."""

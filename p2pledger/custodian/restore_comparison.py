@@ -119,6 +119,11 @@ def identities_of(organisation: bytes, state: StateView) -> Iterator[Identity]:
                 yield found
 
 
+def has_wallet(patient: Identity, state: StateView) -> bool:
+    """Return whether a patient registered with her own key, and was not enrolled by her custodian."""
+    return patient.attestation_commit != CUSTODIAL and status_of(patient.did, state).enrolled_ms is None
+
+
 @dataclass(frozen=True, slots=True)
 class Comparison:
     """One comparison of a database with a state. Its calls block, and raise StoreError."""
@@ -160,7 +165,7 @@ class Comparison:
         index, pid = IndexRows(rows), patient.did
         if not index.has(pid):
             return True
-        if not systems or not self._has_wallet(patient) or any(index.name(system, pid) for system in systems):
+        if not systems or not has_wallet(patient, self.state) or any(index.name(system, pid) for system in systems):
             return False
         return self._has_restrictions(pid)
 
@@ -181,14 +186,11 @@ class Comparison:
         return (one for one in newer if not IndexRows(rows).has(one.did))
 
     def _proves_loss(self, rows: Rows, unknown: Identity) -> bool:
-        return not self._has_wallet(unknown) and not HoldRows(rows).is_lost(unknown.did)
-
-    def _has_wallet(self, patient: Identity) -> bool:
-        return patient.attestation_commit != CUSTODIAL and status_of(patient.did, self.state).enrolled_ms is None
+        return not has_wallet(unknown, self.state) and not HoldRows(rows).is_lost(unknown.did)
 
     def _note_missing(self, rows: Rows, patients: Sequence[Identity]) -> None:
         missing = [
-            MissingPatient(one.did, one.registered, self._has_wallet(one), self._has_restrictions(one.did))
+            MissingPatient(one.did, one.registered, has_wallet(one, self.state), self._has_restrictions(one.did))
             for one in patients
         ]
         rows.put(MISSING, missing_rows(missing))

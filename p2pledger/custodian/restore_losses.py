@@ -6,6 +6,7 @@ shows to be missing, so a loss leaves their lists when it has been made good.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 import trio
@@ -22,6 +23,7 @@ from p2pledger.custodian.restore_comparison import (
     RESTORES,
     Restore,
     compare_if_restored,
+    has_wallet,
     identities_of,
     is_uncompared,
     restores_of,
@@ -29,7 +31,7 @@ from p2pledger.custodian.restore_comparison import (
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.service.enrolment_hold import missing_patients
-from p2pledger.custodian.service.patient_index import NAMES
+from p2pledger.custodian.service.patient_index import NAMES, IndexRows
 from p2pledger.custodian.service.staff import TABLE as STAFF
 from p2pledger.custodian.service.staff_file import read_staff_file
 from p2pledger.health import state_keys
@@ -43,6 +45,7 @@ from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 from p2pledger.state.view import StateView
 
 _ACCEPT = "'p2pledger member losses --accept'"
+_IMPORTED = "restores followed by an import"
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +141,7 @@ def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
         losses += _lost_records(home)
         with home_state(home) as state:
             identities = [*identities_of(home.card.organisation, state)]
+            losses += _undone_imports(tables, restores, identities, state)
             losses += _lost_cards(tables, _consents_during(restores, identities, state), now_ms)
             losses += _lost_departures(tables, home.layout.root / home.config.vault.staff, identities, now_ms)
     return losses
@@ -157,6 +161,25 @@ def _lost_patients(home: Home, tables: Tables) -> Iterator[Loss]:
             )
         is_in_use = bool(home.config.vault.gateways or home.config.adt.systems or tables.count(NAMES))
         yield Loss(what, PATIENTS.remedy, is_in_use, [one.pid.hex() for one in missing])
+
+
+def note_import(tables: Tables) -> None:
+    """Note that the identifier table has been imported after all restores so far. Blocks, and raises StoreError."""
+    tables.put(_IMPORTED, {name: b"" for one in open_restores(tables) for name in one.row()})
+
+
+def _undone_imports(
+    tables: Tables, restores: Sequence[Restore], identities: Sequence[Identity], state: StateView
+) -> Iterator[Loss]:
+    """Report that an identifier may have moved between two imported pids, of which the chain has no trace."""
+    if tables.get_many(_IMPORTED, restores[-1].row()):
+        return
+    with tables.reading() as rows:
+        wallets = (one.did for one in identities if one.kind == "patient" and has_wallet(one, state))
+        imported = [*islice(filter(IndexRows(rows).has, wallets), 2)]
+    if len(imported) == 2:
+        remedy = f"{IDENTIFIERS.remedy}. If you have imported nothing since the backup, run {_ACCEPT}"
+        yield Loss(f"the table may lack {IDENTIFIERS.what}", remedy, is_urgent=True)
 
 
 def _missing_batches(home: Home) -> list[str]:
@@ -229,7 +252,6 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             return health
         losses = await trio.to_thread.run_sync(counted_losses, home, tables, now_ms, abandon_on_cancel=True)
         restores = await trio.to_thread.run_sync(open_restores, tables, abandon_on_cancel=True)
-        has_identifiers = await trio.to_thread.run_sync(tables.count, NAMES, abandon_on_cancel=True) > 0
     except (P2PLedgerError, trio.TooSlowError, OSError) as error:
         health.fail(f"its patients cannot be compared with the chain: {error}", _LATER)
         return health
@@ -248,8 +270,6 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             "staff list",
             f"go through 'p2pledger member losses', and then run {_ACCEPT}",
         )
-        if has_identifiers:
-            health.note(f"a restore may have undone {IDENTIFIERS.what}", f"{IDENTIFIERS.remedy}; then run {_ACCEPT}")
     return health
 
 

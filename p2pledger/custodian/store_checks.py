@@ -1,17 +1,13 @@
 """`doctor`'s check of the database in which a member's services keep their state."""
 
-from contextlib import suppress
-
 import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.machines import require_same_records
-from p2pledger.custodian.restore_comparison import is_uncompared, restores_of
 from p2pledger.custodian.service import spool
-from p2pledger.custodian.service.database import bucket_of, custodian_of, office_location, open_tables
-from p2pledger.custodian.service.staff_pushed import TOKENS_SUBJECT, has_token
+from p2pledger.custodian.service.database import bucket_of, custodian_of, open_tables
 from p2pledger.custodian.store_places import has_objects
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
@@ -44,27 +40,6 @@ async def check_bucket(home: Home, _ledger: LedgerClient | None, _now_ms: int) -
             await trio.to_thread.run_sync(bucket.probe, abandon_on_cancel=True)
     except StoreError as error:
         health.fail(f"its bucket accepts no write: {error}", "check the S3 service, its quota, and your credentials")
-    return health
-
-
-async def check_staff_changes(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
-    """Fail if a restore may have undone changes from SCIM, because the redo log was lost with the database."""
-    health = Checkup(home.card.name)
-
-    def is_lost() -> bool:
-        if home.organisation_keys is None or not office_location(home).exists():
-            return False
-        tables = open_tables(home, custodian_of(home))
-        is_restored = is_uncompared(tables) or bool(restores_of(tables))
-        return is_restored and has_token(tables) and not tables.redo_log.has_entry(TOKENS_SUBJECT)
-
-    with suppress(ConfigError, StoreError):  # The checks of the store and the bucket report that.
-        if await trio.to_thread.run_sync(is_lost, abandon_on_cancel=True):
-            health.fail(
-                "a restore may have brought back users, roles or a token that its identity provider had withdrawn",
-                "run 'p2pledger provisioning token', have the provider push everybody again, and check the people who "
-                "have left since the backup",
-            )
     return health
 
 

@@ -5,7 +5,7 @@
 3. While there is no quorum, a member of staff can open it. A signed, numbered and hash-linked journal entry is made
    durable first, and only then is the summary decrypted.
 4. When the quorum is back, `anchor` submits the entries in order. Each creates a line in the patient's access log, an
-   alert and a pending review. While any entry is over a day old and not anchored, no summary can be opened.
+   alert and a pending review. While any entry is over a day old and not anchored, `doctor` fails.
 
 The journal relies on the organisation's honesty: anybody with its box key could decrypt a summary by other means.
 This module has the formats, and `custodian/emergency/` has the store and the journal.

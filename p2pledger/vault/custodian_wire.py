@@ -346,7 +346,7 @@ class PrepareOpening(Record, frozen=True, tag=25):
     """Prepare the entry that a staff member signs to open an emergency summary offline. Reply: PreparedReply.
 
     Fails with E_ROLE if the person may not break the glass, E_NOT_FOUND if the patient has no summary, and
-    E_OFFLINE_UNANCHORED while an earlier opening is overdue for anchoring.
+    E_OFFLINE_UNANCHORED if the opening could never be logged.
     """
 
     subject: Name

@@ -17,6 +17,7 @@ from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 from p2pledger.vitals.collector import MINUTE_MS, Collector, StreamMinute
 from p2pledger.vitals.minutes import GatewayFolder
 from p2pledger.vitals.samples import LINE_BYTES_MAX, Sample, read_line
+from p2pledger.vitals.senders import AllowedSenders
 
 SENDERS_MAX = 1_000
 QUIET_S_MAX = 300.0
@@ -27,7 +28,7 @@ _WAITING_MAX = 100_000
 
 @dataclass(slots=True)
 class _Refusals:
-    """A count of the lines that could not be read."""
+    """A count of refused lines or connections."""
 
     count: int = 0
     reason: str = ""
@@ -59,6 +60,8 @@ class VitalsService:
     tell: Callable[[str], None]
     collector: Collector
     every_s: float = MINUTE_MS / 1000
+    allowed: AllowedSenders = field(default_factory=AllowedSenders, kw_only=True)
+    _strangers: _Refusals = field(default_factory=_Refusals)
     _senders: list[_Sender] = field(default_factory=list)
     _waiting: list[Sample] = field(default_factory=list)
     _refused: _Refusals = field(default_factory=_Refusals)
@@ -72,10 +75,20 @@ class VitalsService:
             nursery.start_soon(self._confirm)
             nursery.start_soon(self._fix_minutes)
             try:
-                await trio.serve_listeners(self._receive, listeners)
+                await trio.serve_listeners(self._admit, listeners)
             finally:
                 self._write()
                 self._tell_refusals()
+
+    async def _admit(self, stream: trio.SocketStream) -> None:
+        try:
+            host = stream.socket.getpeername()[0]
+        except OSError:  # The sender has already left, but its lines may still be there to read.
+            host = ""
+        if self.allowed.admit(host):
+            await self._receive(stream)
+        else:
+            self._strangers.add(f"{host or 'its address'} is not in --senders")
 
     async def _receive(self, stream: trio.abc.Stream) -> None:
         if len(self._senders) >= SENDERS_MAX:
@@ -176,4 +189,6 @@ class VitalsService:
             self.tell(f"refused {counted(self._refused.count, 'line')}, the last one because: {self._refused.reason}")
         if self._turned_away:
             self.tell(f"refused {counted(self._turned_away, 'connection')}, because {SENDERS_MAX} were already open")
-        self._refused, self._turned_away = _Refusals(), 0
+        if (strangers := self._strangers).count:
+            self.tell(f"refused {counted(strangers.count, 'connection')}, the last one because {strangers.reason}")
+        self._refused, self._strangers, self._turned_away = _Refusals(), _Refusals(), 0

@@ -188,7 +188,15 @@ class Years(Walk):
         for step in ("next", "rotate"):
             await self.types("keys", step, *self.home(HEIR))
         self.lose(home)
-        await self.types("member", "backup", "--to", self.folder / "heir's backups", *self.home(HEIR))
+        await self.types(
+            "member",
+            "backup",
+            "--to",
+            self.folder / "heir's backups",
+            "--keys",
+            self.folder / "heir's keys",
+            *self.home(HEIR),
+        )
         await self.reads_after("records handed over")
 
     async def add_observer(self, source: str) -> None:
@@ -212,12 +220,13 @@ class Years(Walk):
 
     async def restore_from_backup(self, name: str) -> None:
         backups, home = self.folder / "backups", self.home(name)
-        await self.types("member", "backup", "--to", backups, *home)
+        keys = "--keys", self.folder / "backup keys"
+        await self.types("member", "backup", "--to", backups, *keys, *home)
         report = await self.types("doctor", *home)
         assert "opened" in report["records"] and "from here" not in json.dumps(report)
         self.lose(name)
-        assert (await self.types("member", "drill", backups))["records opened"]
-        await self.types("member", "restore", backups, *home)
+        assert (await self.types("member", "drill", backups, *keys))["records opened"]
+        await self.types("member", "restore", backups, *keys, *home)
         await self.start(name, arguments=("--accept-resign-risk",))
         await self.types("erase", "recheck", *home)
         await self.open_vault(name)

@@ -39,21 +39,32 @@ def back_up(world, name):
     """Back up, and keep an off-site copy of the folder as it was after the first backup."""
     member = world.consortium.members[name]
     until(lambda: not any(member.backups.glob(time.strftime("%Y-%m-%dT%H%M%SZ", time.gmtime()))), "a second passes")
-    done = member.run("member", "backup", "--to", member.backups, "--keep", 3)
+    done = member.run("member", "backup", "--to", member.backups, "--keys", _keys(member.backups), "--keep", 3)
     if done.status == 1 and "the backup is incomplete" in done.stderr:
         raise Refusal(done.stderr[done.stderr.index("the backup is incomplete") :].strip())
     if done.status:
         raise Failure(str(done))
     member.unsaved_keys.clear()
     if not _tape(member).exists():
-        shutil.copytree(member.backups, _tape(member))
+        _copy_with_keys(member.backups, _tape(member))
 
 
 def start_backups_anew(world, member):
     """Replace all backups after a change of settings, which a restore would otherwise undo."""
-    for folder in (member.backups, _tape(member), member.home / "vault-backups"):
+    for folder in (member.backups, _keys(member.backups), _tape(member), member.home / "vault-backups"):
         shutil.rmtree(folder)
     back_up_when_complete(world, member)
+
+
+def _keys(backups):
+    return Path(f"{backups}.keys")
+
+
+def _copy_with_keys(source, target):
+    """Copy the keys too, against the guide, so that erased records can come back."""
+    for old, new in ((source, target), (_keys(source), _keys(target))):
+        shutil.rmtree(new, ignore_errors=True)
+        shutil.copytree(old, new)
 
 
 def _tape(member):
@@ -83,13 +94,12 @@ def restore_tape(world, name):
     """Lose the backup folder too. The off-site copy still has whatever was erased since."""
     lose(world, name)
     member = world.consortium.members[name]
-    shutil.rmtree(member.backups)
-    shutil.copytree(_tape(member), member.backups)
+    _copy_with_keys(_tape(member), member.backups)
     _replace_lost_machine(world, member)
 
 
 def _replace_lost_machine(world, member, *options):
-    member.succeed("member", "restore", member.backups, *options)
+    member.succeed("member", "restore", member.backups, "--keys", _keys(member.backups), *options)
     member.is_lost = False
     member.configure()
     if world.stores is not None and member.name == CUSTODIAN:
@@ -415,7 +425,8 @@ def follow_advice(world, member, findings):
         back_up_when_complete(world, member)
     elif "'p2pledger member drill'" in advice:
         back_up_when_complete(world, member)
-        member.succeed("member", "drill", shutil.copytree(member.backups, world.new_name("off-site")))
+        copy = shutil.copytree(member.backups, world.new_name("off-site"))
+        member.succeed("member", "drill", copy, "--keys", _keys(member.backups))
     else:
         return False
     return True

@@ -32,6 +32,7 @@ def vitals() -> None:
 
 @vitals.command("serve")
 @click.option("--listen", default="127.0.0.1:7427", show_default=True, help="The address to which monitors connect.")
+@click.option("--senders", help="The IP addresses or networks that may connect, separated by commas. [default: any]")
 @click.option(
     "--mqtt", metavar="mqtt[s]://[USER@]HOST[:PORT]/TOPIC", help="Also receive lines from this MQTT 5 broker."
 )
@@ -39,7 +40,12 @@ def vitals() -> None:
 @click.option("--mqtt-ca", type=FILE, help="The broker's CA certificate, in PEM. [default: this machine's CAs]")
 @with_connection
 def serve(
-    connection: Connection, listen: str, mqtt: str | None, mqtt_password: Path | None, mqtt_ca: Path | None
+    connection: Connection,
+    listen: str,
+    senders: str | None,
+    mqtt: str | None,
+    mqtt_password: Path | None,
+    mqtt_ca: Path | None,
 ) -> None:
     """Receive samples from bedside monitors, and commit to them on the chain once a minute."""
     import trio
@@ -49,12 +55,14 @@ def serve(
     from p2pledger.node.config import Address
     from p2pledger.service.runner import Runner, Service, prepare_process
     from p2pledger.vitals.anchors import anchor_all
+    from p2pledger.vitals.senders import AllowedSenders
     from p2pledger.vitals.server import VitalsService
 
     address, folder, account = Address.parse(listen), _folder(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
     if mqtt is None and (mqtt_password or mqtt_ca):
         raise InvalidInput("--mqtt-password and --mqtt-ca need --mqtt, which names the broker")
+    allowed = AllowedSenders() if senders is None else AllowedSenders.parse(senders)
     feed = None if mqtt is None else _feed(folder, mqtt, mqtt_password, mqtt_ca)
 
     async def main(service: Service) -> None:
@@ -66,7 +74,9 @@ def serve(
         listeners = await trio.open_tcp_listeners(address.port, host=address.host)
         host, port = listeners[0].socket.getsockname()[:2]
         say(f"listening on {host}:{port}")
-        server = VitalsService(folder, now_ms, anchor, say, collector)
+        server = VitalsService(folder, now_ms, anchor, say, collector, allowed=allowed)
+        if allowed.note_port(address, connection.home().layout.vitals):
+            say("warning: anybody who reaches this port can add samples to a patient's chart; set --senders")
         async with service.tasks() as nursery:
             if feed is not None:
                 nursery.start_soon(feed.run, server.keep)

@@ -29,6 +29,7 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     An identifier that was imported before gets the new pid. A row is left out if it would give two records one
     identity, or a second identity to a patient whom the organisation has enrolled; the exit status is then 2.
     """
+    from p2pledger.custodian.restore_losses import note_import
     from p2pledger.custodian.service import identifier_import
     from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
@@ -39,8 +40,9 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     home, wallet = connection.home(), connection.organisation()
     members = {member.name: member.organisation for member in connection.members()}
     people = read_people(read_text(table, 256 * 1024 * 1024, OR_WINDOWS_1252), home.card.organisation, members)
-    with open_tables(home, wallet.custodian).transaction() as rows:
+    with (tables := open_tables(home, wallet.custodian)).transaction() as rows:
         result = identifier_import.import_identifiers(EnrolmentRows(rows, wallet.custodian), people)
+    note_import(tables)
     say(f"{counted(result.imported, 'identifier was', 'identifiers were')} imported")
     if result.moved:
         say(f"{result.moved} of them had another pid before; see 'p2pledger patient review'")

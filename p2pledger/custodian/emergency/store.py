@@ -139,9 +139,8 @@ class EmergencyStore:
     def open(self, pid: bytes, reader: PersonKeys, reason: str, now_ms: int | None = None) -> OpenedSummary:
         """Write a durable journal entry for an emergency access, and then decrypt the patient's emergency summary.
 
-        Raises Rejected(E_NOT_FOUND) if the patient has no summary, Rejected(E_OFFLINE_UNANCHORED) if an earlier entry
-        is overdue or this one could not be logged, and InvalidInput if the reason is empty or the reader is from
-        another organisation.
+        Raises Rejected(E_NOT_FOUND) if the patient has no summary, Rejected(E_OFFLINE_UNANCHORED) if the entry could
+        never be logged, and InvalidInput if the reason is empty or the reader is from another organisation.
         """
         if reader.organisation != self._organisation:
             raise InvalidInput(f"reader {reader.did.hex()} is not from organisation {self._organisation.hex()}")
@@ -162,7 +161,6 @@ class EmergencyStore:
         return self._reading(partial(self._prepare, pid, reader, reason, now_ms))
 
     def _prepare(self, pid: bytes, reader: AccountKey, reason: str, now_ms: int) -> PreparedOpening:
-        self._require_anchored(now_ms)
         capsule, salt = self._capsule(pid), secrets.token_bytes(SALT_BYTES)
         journal, sequence = self._sequence_in_use()
         number, previous = journal.next_place(sequence)
@@ -261,15 +259,9 @@ class EmergencyStore:
             found += [ListedOpening(sequence, one.opening, one.opening.number <= anchored) for one in entries]
         return found
 
-    def _require_anchored(self, now_ms: int) -> None:
-        late = [one for one in self.unanchored() if now_ms - one.opened_ms > ANCHOR_WITHIN_MS]
-        if late:
-            raise Rejected(
-                Code.E_OFFLINE_UNANCHORED,
-                f"{counted(len(late), 'emergency opening is', 'emergency openings are')} "
-                f"older than {ANCHOR_WITHIN_MS // 3_600_000} h, not anchored, "
-                f"the first is number {late[0].number}; run: p2pledger access emergency anchor",
-            )
+    def overdue(self, now_ms: int) -> list[OfflineOpening]:
+        """Return the openings that the chain should have by now. They raise an alarm, but close no summary."""
+        return [one for one in self.unanchored() if now_ms - one.opened_ms > ANCHOR_WITHIN_MS]
 
     # Passing openings on
 

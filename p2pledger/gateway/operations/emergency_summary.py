@@ -93,7 +93,7 @@ class EmergencySummaries:
     async def _prepare_offline(self, query: RecordQuery, requester: Requester, pid: bytes) -> PreparedReply | None:
         """Have the custodian service prepare the journal entry that the reader signs for an offline opening.
 
-        Return None if an earlier offline opening is long overdue on the chain. Raise NOT_FOUND if there is no summary.
+        Return None if the custodian cannot log an offline opening. Raise NOT_FOUND if there is no summary.
         """
         try:
             return await self.directory.custodian.prepare_opening(

@@ -104,7 +104,7 @@ def sign_opening(reader: SigningKey, chain: ChainId, opening: OfflineOpening) ->
 ANCHOR_WITHIN_MS = 24 * 3600 * 1000
 """The time (one day) within which an organisation must report an offline emergency opening to the chain.
 
-While a report is overdue, the organisation opens no more emergency summaries.
+The chain marks a later report as late.
 """
 CLOCK_AHEAD_MS_MAX = 10 * 60 * 1000
 """How far an organisation's clock may be ahead of block time."""

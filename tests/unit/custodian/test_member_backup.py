@@ -13,7 +13,7 @@ import trio
 from p2pledger.cli.common.connection import Connection
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.backup import Backups
-from p2pledger.custodian.copy_checks import check_last_backup
+from p2pledger.custodian.copy_checks import check_backup_keys, check_last_backup
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.home_state import home_state, stored_height
 from p2pledger.custodian.ingest.seal import prepare_bundle
@@ -315,9 +315,21 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
         Comparison(tables_of(restored), home.card.organisation, home.founding.chain, state).run(BackupMark(99, 2**42))
     health = trio.run(check_restore, restored, None, 0)
     assert "stays open under its old pid" in health.findings[0].reason
-    assert "leads to the old pid" in health.remarks[-1].reason and "import-identifiers" in health.remarks[-1].remedy
 
     for file in ("verdict.json", "home/office.db"):  # as release 0.3.0 has left it
         (backups / name / file).unlink()
     run("member", "restore", backups, "--home", tmp_path / "older")
     assert is_uncompared(tables_of(Home.load(tmp_path / "older", {})))
+
+
+def test_doctor_fails_until_the_keys_have_left_the_backup_folder(home, tmp_path):
+    def faults():
+        return len(trio.run(check_backup_keys, home, None, 0).findings)
+
+    back_up(home, backups := tmp_path / "backups")
+    assert faults() == 1
+    back_up(home, backups, "--keys", keys := tmp_path / "keys")
+    assert faults() == 1
+    shutil.rmtree(backups / "keys")
+    (home.layout.vault_backups / "copies").write_text(f"{keys}\n")
+    assert faults() == 0 and member("drill", backups, "--keys", keys)["records opened"]

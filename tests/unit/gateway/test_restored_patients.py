@@ -5,7 +5,8 @@ import shutil
 
 import pytest
 
-from p2pledger.custodian.restore_comparison import Comparison, restores_of
+from p2pledger.custodian.restore_comparison import Comparison, identities_of, restores_of
+from p2pledger.custodian.restore_losses import _undone_imports, note_import
 from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld, missing_patients
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.health import state_keys
@@ -185,3 +186,20 @@ async def test_a_wallet_that_was_never_imported_holds_nothing_up_without_a_resto
     assert "0 newly enrolled" in done.stderr and "patient missing" in done.stdout
     await city.hospital.directory("dismiss", "--all", "--clerk", "clerk")
     assert (city.compare(), (await city.hospital.pulses("new")).status_code) == ({}, 200)
+
+
+async def test_after_each_restore_a_moved_identifier_is_in_doubt_until_the_next_import(city):
+    def is_in_doubt():
+        tables, state = city.place.tables, city.place.chain.state
+        identities = [*identities_of(city.place.home.card.organisation, state)]
+        return any(one.is_urgent for one in _undone_imports(tables, restores_of(tables), identities, state))
+
+    for name, can_have_moved in (("alice", False), ("ann", True), ("new", True)):
+        city.wallet_patient(name, blocks=False)
+        city.place.chain.now_ms += 1
+        city.back_up()
+        city.restore()
+        city.compare()
+        assert is_in_doubt() == can_have_moved
+        note_import(city.place.tables)
+        assert not is_in_doubt()

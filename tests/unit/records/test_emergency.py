@@ -98,13 +98,14 @@ async def test_the_entry_is_there_before_anything_is_shown(chain, shelf, tmp_pat
         shelf.open(PID, READER, "reason", chain.now_ms)
 
 
-async def test_nothing_further_opens_while_an_old_opening_is_not_anchored(chain: Chain, shelf: EmergencyStore) -> None:
+async def test_an_overdue_opening_is_reported_and_closes_no_summary(chain: Chain, shelf: EmergencyStore) -> None:
     await kept(chain, shelf)
     shelf.open(PID, READER, "no quorum", chain.now_ms)
     shelf.open(PID, READER, "no quorum", chain.now_ms + ANCHOR_WITHIN_MS)
-    with pytest.raises(Rejected, match=r"E_OFFLINE_UNANCHORED: 1 .* the first is number 1"):
-        shelf.open(PID, READER, "no quorum", chain.now_ms + ANCHOR_WITHIN_MS + 1)
-    assert len(shelf.openings()) == 2, "what is refused is no opening"
+    assert not shelf.overdue(chain.now_ms + ANCHOR_WITHIN_MS)
+    shelf.open(PID, READER, "no quorum", chain.now_ms + ANCHOR_WITHIN_MS + 1)
+    assert len(shelf.openings()) == 3
+    assert [one.number for one in shelf.overdue(chain.now_ms + ANCHOR_WITHIN_MS + 1)] == [1]
 
 
 async def test_a_crash_between_chain_and_note_anchors_nothing_twice(

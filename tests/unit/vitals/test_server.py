@@ -1,12 +1,15 @@
 """A sender is told which of its lines are safe and which were refused, whatever other senders do."""
 
 import json
+from contextlib import suppress
 from pathlib import Path
 
+import pytest
 import trio
 import trio.testing
 
 from p2pledger.vitals.samples import LINE_BYTES_MAX
+from p2pledger.vitals.senders import AllowedSenders
 from p2pledger.vitals.server import VitalsService
 from tests.unit.vitals.test_collector import START
 from tests.unit.vitals.test_minutes import folder_in
@@ -64,3 +67,22 @@ async def test_no_line_is_dropped_without_a_word(tmp_path: Path, autojump_clock:
     assert (reply["safe"], reply["refused"], reply["why"][:26]) == (3, 1, "line 2: the line is longer")
     assert folder.minute(1).anchor.samples == 3
     assert any(text.startswith("refused 1 line") for text in logged)
+
+
+@pytest.mark.parametrize(("senders", "kept"), [("192.0.2.0/24, ::1", 0), ("192.0.2.1, 127.0.0.0/8", 1)])
+async def test_only_the_listed_senders_add_samples(tmp_path: Path, senders: str, kept: int) -> None:
+    folder, logged, allowed = folder_in(tmp_path), [], AllowedSenders.parse(senders)
+    with folder.taking() as collector:
+        service = VitalsService(
+            folder, lambda: START, trio.lowlevel.checkpoint, logged.append, collector, allowed=allowed
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(service.run, listeners := await trio.open_tcp_listeners(0, host="127.0.0.1"))
+            async with await trio.testing.open_stream_to_socket_listener(listeners[0]) as stream:
+                with suppress(trio.BrokenResourceError):
+                    await stream.send_all(LINE % (1, 0))
+                    await stream.send_eof()
+                    await stream.receive_some()
+            nursery.cancel_scope.cancel()
+    assert sum(map(len, folder.noted())) == kept
+    assert logged == ["refused 1 connection, the last one because 127.0.0.1 is not in --senders"][kept:]

@@ -1,0 +1,60 @@
+"""`doctor` fails for what would otherwise go wrong in silence, and passes again once that is put right."""
+
+import time
+
+import pytest
+import trio
+
+from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
+from p2pledger.custodian.emergency_checks import check_emergency_openings
+from p2pledger.custodian.restore_losses import tables_of
+from p2pledger.custodian.service.staff_file import StaffListReader
+from p2pledger.custodian.staff_checks import check_staff_list
+from p2pledger.custodian.vitals_checks import check_vitals
+from p2pledger.health.access.emergency import OfflineOpening
+from p2pledger.node.config import Address
+from p2pledger.vitals.senders import AllowedSenders
+from tests.unit.hospital.test_service_checks import home_with
+
+DAY_MS = 86_400_000
+STAFF = "subject,role,until\ndr-weber,physician,\n"
+
+
+@pytest.fixture
+def home(tmp_path):
+    return home_with(tmp_path, f'vault.gateways.ward = "{"ab" * 32}"')
+
+
+def faults(check, home, now_ms=0):
+    return " ".join(one.reason for one in trio.run(check, home, None, now_ms).findings)
+
+
+def test_a_broken_export_of_the_staff_list(home):
+    (file := home.layout.root / "staff.csv").write_text(STAFF)
+    StaffListReader().current(file, tables_of(home))
+    assert not faults(check_staff_list, home)
+    for text, words in (("", "removes nobody"), (f"{STAFF}dr-roth,nurse,01/02/2027\n", "not understood")):
+        file.write_text(text)
+        assert words in faults(check_staff_list, home)
+    file.unlink()
+    assert "removes nobody" in faults(check_staff_list, home)
+
+
+def test_an_opening_that_is_not_anchored_within_a_day(home):
+    journal, short, long = Journal(tables_of(home)), bytes(16), bytes(32)
+    opening = OfflineOpening(short, 1, long, short, short, long, 0, long, long)
+    journal.append(ORGANISATION, Entry(opening, bytes(64), long, "unconscious"))
+    assert not faults(check_emergency_openings, home, DAY_MS)
+    assert "lack 1 opening" in faults(check_emergency_openings, home, DAY_MS + 1)
+    journal.advance(ORGANISATION, Progress(anchored=1))
+    assert not faults(check_emergency_openings, home, DAY_MS + 1)
+
+
+def test_an_open_port_for_monitors_and_old_unfiled_samples(home):
+    (folder := home.layout.vitals).mkdir()
+    AllowedSenders().note_port(port := Address.parse("192.0.2.1:7427"), folder)
+    assert "anybody who reaches" in faults(check_vitals, home)
+    AllowedSenders.parse("192.0.2.0/24").note_port(port, folder)
+    (folder / "1.minute").touch()
+    assert not faults(check_vitals, home, time.time() * 1000 + 6 * DAY_MS)
+    assert "not filed" in faults(check_vitals, home, time.time() * 1000 + 8 * DAY_MS)
