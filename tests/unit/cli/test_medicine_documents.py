@@ -22,11 +22,11 @@ from p2pledger.medicines.client import PackageNames
 from p2pledger.medicines.epcis.documents import read_document, write_document
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.epcis.xml import read_xml, write_xml
+from p2pledger.node.config import Config
 from p2pledger.node.home.layout import Layout
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
-from p2pledger.store.settings import StoreSection
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import CORNER, MAKER, Trade
@@ -55,7 +55,7 @@ class House(Connection):
         return OrganisationWallet.of_seeds(id16(self.name), key(self.name).seed, key(f"box of {self.name}").seed)
 
     def home(self) -> Any:
-        return SimpleNamespace(layout=Layout(self.folder), config=SimpleNamespace(store=StoreSection()))
+        return SimpleNamespace(layout=Layout(self.folder), config=Config())
 
     def time_ms(self, account: SigningKey) -> int:
         return int(self.trade.now_ms)

@@ -1,5 +1,6 @@
 """Where the records of a home lie and who keeps copies, by its settings; mistakes are named."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -34,11 +35,12 @@ from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
-from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, NodeId, View
 from p2pledger.records.vault import Vault
 from p2pledger.storage.address_book import update_address_book
 from p2pledger.storage.files import put_private
+from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.objects import DirectoryStore
 from p2pledger.vault.wire import (
@@ -259,3 +261,22 @@ async def test_a_restored_service_raises_the_alert_while_it_cannot_ask_the_chain
                 await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
     assert shows(metrics, "EnrolmentHeld")
+
+
+def metrics_of(process: VaultProcess) -> CollectorRegistry:
+    (metrics := CollectorRegistry()).register(VaultMetrics(ClientCounters(), lambda: 0, process._upkeep.facts))
+    return metrics
+
+
+@pytest.mark.slow
+async def test_a_bucket_that_refuses_a_write_raises_the_alert(
+    roots: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    metrics = metrics_of(process := process_of(Home.load(roots[0], ANY)))
+    with serving(tmp_path) as s3:
+        for secret in ("wrong", s3.credentials["AWS_SECRET_ACCESS_KEY"]):
+            for name, value in (s3.credentials | {"AWS_SECRET_ACCESS_KEY": secret}).items():
+                monkeypatch.setenv(name, value)
+            with suppress(StoreError):
+                await process._upkeep._probe_bucket(BucketStore.at(f"s3://{BUCKET}", s3.endpoint, "us-east-1"))
+            assert shows(metrics, "VaultBucketDown") == (secret == "wrong")

@@ -28,9 +28,11 @@ from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.enrolment_wire import PatientEntry
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Wallet
+from tests.alerts import shows
 from tests.postgres import PostgresServer, settings_of
 from tests.s3 import BUCKET, serving
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
+from tests.unit.custodian.test_daemon import metrics_of
 
 pytestmark = pytest.mark.system
 GATEWAY, SUMMARY, MRN = SigningKey(sha256(b"our gateway")), b"penicillin: anaphylaxis", "urn:mrn"
@@ -279,6 +281,7 @@ def test_care_goes_on_while_the_database_is_down_and_is_logged_afterwards(hospit
             await until(
                 lambda: len(log.lines(pid, town.chain.state)) == 4
             )  # The chain is there, and the database not yet.
+            await until(lambda: shows(metrics_of(a.process), "VaultDatabaseDown"))
             await trio.to_thread.run_sync(hospital.postgres.start)
             for one in (a, b):
                 await until(lambda one=one: one.keeper.is_database_up and not spool.waiting(one.process._tables))
