@@ -1,6 +1,6 @@
 """Generate the gateway's table of the structure of R4's types: `python -m tests.structure_definitions FOLDER`.
 
-FOLDER holds `profiles-types.xml` and `profiles-resources.xml` from HL7's FHIR 4.0.1 definitions (CC0-1.0).
+FOLDER holds `profiles-types.xml`, `profiles-resources.xml` and `valuesets.xml` from HL7's FHIR 4.0.1 (CC0-1.0).
 """
 
 import sys
@@ -12,9 +12,28 @@ from tests.search_definitions import NAMESPACE, values
 
 TABLE = Path(__file__).parents[1] / "p2pledger" / "gateway" / "formats" / "structures.tsv"
 _INLINE = ("Element", "BackboneElement")
+_CODES_MAX = 100
+"""Only the lists of FHIR's own types are longer."""
 
 
-def rows(definition: ElementTree.Element) -> Iterator[tuple[str, str, str]]:
+def value_sets(file: Path) -> dict[str, list[str]]:
+    """Return the codes of each value set that is made of listed codes, or of whole code systems in the same file."""
+    tree, found = ElementTree.parse(file), {}
+    systems = {
+        values(one, "url")[0]: values(one, ".//concept/code")
+        for one in tree.iterfind("entry/resource/CodeSystem", NAMESPACE)
+        if values(one, "content") == ["complete"]
+    }
+    for one in tree.iterfind("entry/resource/ValueSet", NAMESPACE):
+        included = one.iterfind("compose/include", NAMESPACE)
+        parts = [values(x, "concept/code") or systems.get("".join(values(x, "system")), []) for x in included]
+        codes = [code for part in parts for code in part]
+        if all(parts) and len(codes) <= _CODES_MAX and not any(" " in code for code in codes):
+            found[values(one, "url")[0]] = codes
+    return found
+
+
+def rows(definition: ElementTree.Element, codes: dict[str, list[str]]) -> Iterator[tuple[str, str, str]]:
     """Yield a type and each of its nested elements, with its base and the children that it adds to that."""
     root, *elements = definition.iterfind("differential/element", NAMESPACE)
     base = "".join(values(definition, "baseDefinition")).rpartition("/")[2] or "-"
@@ -27,16 +46,19 @@ def rows(definition: ElementTree.Element) -> Iterator[tuple[str, str, str]]:
             found[path], types = (types[0], []), [path]
         types = ["string" if one.endswith("System.String") else one for one in types]
         is_attribute, repeats = values(element, "representation") == ["xmlAttr"], values(element, "max") != ["1"]
-        found[parent][1].append(f"{'@' * is_attribute}{name}{'*' * repeats}:{'|'.join(types)}")
+        marked = f"{'@' * is_attribute}{'!' * (values(element, 'min') == ['1'])}{name}{'*' * repeats}"
+        is_bound = types == ["code"] and values(element, "binding/strength") == ["required"]
+        allowed = codes.get("".join(values(element, "binding/valueSet")).partition("|")[0], []) if is_bound else []
+        found[parent][1].append(":".join(filter(None, (marked, "|".join(types), "|".join(allowed)))))
     return ((name, base, " ".join(children) or "-") for name, (base, children) in found.items())
 
 
 def main(folder: Path) -> None:
-    found = []
+    found, codes = [], value_sets(folder / "valuesets.xml")
     for name in ("profiles-types.xml", "profiles-resources.xml"):
         for one in ElementTree.parse(folder / name).iterfind("entry/resource/StructureDefinition", NAMESPACE):
             if values(one, "kind")[0] in ("complex-type", "resource") and values(one, "derivation") != ["constraint"]:
-                found += rows(one)
+                found += rows(one, codes)
     TABLE.write_text("".join("\t".join(row) + "\n" for row in (("type", "base", "children"), *sorted(found))))
 
 

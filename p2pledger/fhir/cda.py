@@ -11,7 +11,7 @@ from itertools import chain
 
 from p2pledger.fhir.code_systems import readings, split_code, url_of_oid
 from p2pledger.fhir.concepts import Concept
-from p2pledger.fhir.xml_text import check_size, parse_xml
+from p2pledger.fhir.xml_text import SEPARATOR, check_size, parse_xml
 from p2pledger.primitives.errors import InvalidInput
 
 _NAME_MAX = 300
@@ -115,7 +115,7 @@ class _Reader:
         self._referring: dict[tuple[tuple[Coding, ...], str], None] = {}
 
     def start(self, qualified: str, attributes: Mapping[str, str]) -> None:
-        name, parent = qualified.rpartition(" ")[2], self._open[-1]
+        name, parent = qualified.rpartition(SEPARATOR)[2], self._open[-1]
         self._count += 1
         check_size(len(self._open), self._count)
         element = _Element(

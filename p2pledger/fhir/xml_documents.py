@@ -6,7 +6,7 @@ The result resembles the document's JSON. It is not exact, because only the defi
 from collections.abc import Mapping
 from typing import Any
 
-from p2pledger.fhir.xml_text import check_size, parse_xml
+from p2pledger.fhir.xml_text import SEPARATOR, check_size, parse_xml
 
 FHIR_NAMESPACE = "http://hl7.org/fhir"
 _LISTS = frozenset({"coding", "contained", "security", "securityLabel"})
@@ -28,7 +28,7 @@ class _Reader:
     def start(self, qualified: str, attributes: Mapping[str, str]) -> None:
         self._count += 1
         check_size(len(self.open), self._count)
-        (namespace, _, name), parent, members = qualified.rpartition(" "), self.open[-1], dict[str, Any]()
+        (namespace, _, name), parent, members = qualified.rpartition(SEPARATOR), self.open[-1], dict[str, Any]()
         if namespace == FHIR_NAMESPACE and name[0].isupper():  # In JSON, a resource is the element that holds it.
             members = parent
             members["resourceType"] = name

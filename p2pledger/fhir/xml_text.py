@@ -15,6 +15,8 @@ from p2pledger.primitives.errors import InvalidInput
 
 DEPTH_MAX, ELEMENTS_MAX = 256, 2_000_000
 """HL7's CDA samples have about 15 elements to the kilobyte, so this allows some 100 MB of entries."""
+SEPARATOR = "\x01"
+"""expat refuses a namespace name that has the separator. Some have a space, but XML cannot hold this character."""
 _TAG_BYTES_MAX = 4 * 1024 * 1024
 """The longest tag or comment. expat parses an unfinished one again with every chunk."""
 _BY_FIRST_BYTES = (
@@ -32,7 +34,7 @@ _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for by
 
 
 class XmlReader(Protocol):
-    """Receives the events of a parse. A name follows its namespace after a space."""
+    """Receives the events of a parse. A name follows its namespace after `SEPARATOR`."""
 
     def start(self, qualified: str, attributes: Mapping[str, str], /) -> None: ...
 
@@ -48,7 +50,7 @@ def looks_like_xml(start: bytes) -> bool:
 
 def parse_xml(chunks: Iterable[bytes], reader: XmlReader, *, is_whole: bool = True) -> None:
     """Pass a file's elements and text to a reader. Raises InvalidInput."""
-    parser, fed = expat.ParserCreate("utf-8", namespace_separator=" "), 0
+    parser, fed = expat.ParserCreate("utf-8", namespace_separator=SEPARATOR), 0
     parser.buffer_text = True
     parser.StartElementHandler, parser.EndElementHandler = reader.start, reader.end
     parser.CharacterDataHandler, parser.StartDoctypeDeclHandler = reader.text, _refuse_doctype

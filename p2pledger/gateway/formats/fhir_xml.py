@@ -2,7 +2,7 @@
 
 lxml reads and writes the XML, and R4's structure gives each element its place and type. Nothing is validated or
 normalised, so every value keeps its exact text. What the other format cannot hold is refused, never dropped. Only XML's
-comments and processing instructions are ignored, as FHIR prescribes.
+comments and processing instructions are ignored, as FHIR prescribes, and empty groups such as `<meta/>`.
 
 A document type declaration is refused before parsing. Without one there are no entities and no external references.
 """
@@ -19,6 +19,7 @@ from lxml import etree
 from p2pledger.gateway.formats import exact_json
 from p2pledger.gateway.formats.exact_json import DEPTH_MAX, Number
 from p2pledger.gateway.formats.structures import RESOURCE, Element, elements_of, is_resource_type
+from p2pledger.gateway.search.definitions import values_at
 
 TAGS_MAX = 1_000_000
 """The most tags in a document. A transaction of 16 MiB has about half as many."""
@@ -49,6 +50,17 @@ def to_xml(resource: Any) -> bytes:
     except ValueError as error:
         raise NotConvertible("a value has a character that XML does not allow") from error
     return written
+
+
+def unconvertible_entry(bundle: Any) -> str | None:
+    """Return the `Type/id` of the first record in a Bundle that XML cannot hold."""
+    for resource in values_at(bundle, ["entry", "resource"]):
+        try:
+            to_xml(resource)
+        except NotConvertible:
+            name = f"{resource.get('resourceType')}/{resource.get('id')}"
+            return name if name.isprintable() else None
+    return None
 
 
 def _parse(data: bytes) -> _Node:
@@ -105,6 +117,7 @@ def _read_children(node: _Node, type_name: str, depth: int) -> dict[str, Any]:
         if len(nodes) > 1 and not element.repeats:
             raise NotConvertible(f"{type_name}.{element.name} does not repeat")
         pairs = [_read_element(one, element, depth + 1) for one in nodes]
+        pairs = [pair for pair in pairs if pair != ({}, None)] or [(None, None)]
         for name, values in zip((element.name, f"_{element.name}"), zip(*pairs, strict=True), strict=True):
             if any(one is not None for one in values):
                 found[name] = [*values] if element.repeats else values[0]
@@ -122,7 +135,7 @@ def _read_element(node: _Node, element: Element, depth: int) -> tuple[object, ob
         return _read_resource(node[0], depth), None
     text = node.attrib.pop("value", None) if element.is_primitive else None
     children = _read_children(node, element.type, depth)
-    if text is None and not children:
+    if element.is_primitive and text is None and not children:
         raise NotConvertible(f"the element in line {node.sourceline} is empty")
     if not element.is_primitive:
         return children, None

@@ -8,13 +8,15 @@ primitive with extensions twice, and passes over syntax errors, so that a patch 
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Any, TypeAlias
 
 from p2pledger.gateway.formats.exact_json import Number
-from p2pledger.gateway.formats.structures import RESOURCE, Element, elements_of, is_resource_type
+from p2pledger.gateway.formats.patch_work import PatchWork
+from p2pledger.gateway.formats.structures import RESOURCE, Element, alternatives_of, is_resource_type
 
 LENGTH_MAX = 1_000
 _NESTING_MAX = 8
@@ -37,6 +39,7 @@ class Node:
     value: Any
     """None for a primitive that has only extensions."""
     type: str
+    work: PatchWork
     parent: "Node | None" = None
     element: Element | None = None
     index: int = 0
@@ -51,20 +54,30 @@ class Node:
 
     def elements(self, name: str) -> list[Element]:
         """Return the element with this name, or all alternatives of a choice element. Raises BadPath."""
-        found = [one for one in elements_of(self.type).values() if name in (one.name, one.stem)]
+        found = alternatives_of(self.type).get(name)
         if not found:
             raise BadPath(f"R4's {self.type} has no element of that name")
         return found
 
     def children(self, name: str) -> Iterator["Node"]:
         """Yield the values of an element. There are none if the type has no such element."""
-        for element in elements_of(self.type).values():
-            if name in (element.name, element.stem):
+        for element in alternatives_of(self.type).get(name, ()):
+            if element.name in self.members or f"_{element.name}" in self.members:
                 for index, (value, extra) in enumerate(pairs_in(self.members, element.name)):
-                    kind = value.get("resourceType") if element.type == RESOURCE and isinstance(value, dict) else None
-                    yield Node(
-                        value, str(kind) if is_resource_type(kind) else element.type, self, element, index, extra
-                    )
+                    yield self.child(element, index, value, extra)
+
+    def child(self, element: Element, index: int, value: Any, extra: Any = None) -> "Node":
+        """Return the node for one value of an element."""
+        self.work.spend(1)
+        kind = value.get("resourceType") if element.type == RESOURCE and isinstance(value, dict) else None
+        return Node(
+            value, str(kind) if is_resource_type(kind) else element.type, self.work, self, element, index, extra
+        )
+
+    def indexed(self, element: Element) -> list[Any] | None:
+        """Return an element's values if they are a list of objects, which `work` then indexes."""
+        items = self.members.get(element.name)
+        return items if element.repeats and not element.is_primitive and self.work.is_indexed(items) else None
 
 
 _Step: TypeAlias = Callable[[list[Node]], list[Node]]
@@ -85,6 +98,8 @@ class Path:
     steps: tuple[_Step, ...]
     last_name: str | None
     """The element that the last step names, if it is a plain name."""
+    equalities: tuple["_Equality", ...] = ()
+    """For a criterion, comparisons that must all hold for it to be true."""
 
     @staticmethod
     def parse(text: str) -> "Path":
@@ -100,11 +115,30 @@ class Path:
         """Return the nodes that the path leads to. Raises BadPath."""
         nodes = [start]
         for step in self.steps:
+            start.work.spend(len(nodes))
             nodes = step(nodes)
         return nodes
 
     def without_last_step(self) -> "Path":
         return Path(self.steps[:-1], None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Equality:
+    """A comparison of a path with a literal, by which the items of a list can be looked up."""
+
+    text: str
+    path: Path
+    wanted: Hashable
+
+    def holders(self, parent: Node, element: Element, items: list[Any]) -> set[int]:
+        """Return the ids of at least those items for which the comparison holds."""
+
+        def value_of(item: Any) -> Hashable:
+            found = (one.value for one in self.path.select(parent.child(element, 0, item)))
+            return next((one for one in found if isinstance(one, str | bool | Number)), None)
+
+        return parent.work.holders(items, self.text, value_of, self.wanted)
 
 
 class _Parser:
@@ -126,13 +160,15 @@ class _Parser:
         if self._takes("("):
             steps += self._nested(self.path).steps
         elif not self._takes("$this"):
-            name = self._invocation(steps)
+            name = self._invocation(steps, None)
         while self._tokens[-1:] in (["."], ["["], ["as"]):
-            token, name = self._next(), None
+            token, before, name = self._next(), name, None
             if token == ".":  # noqa: S105
-                name = self._invocation(steps)
+                name = self._invocation(steps, before)
+            elif token == "[":  # noqa: S105
+                self._add_slice(steps, before, self._index())
             else:
-                steps.append(self._index() if token == "[" else _of_type(self._name()))  # noqa: S105
+                steps.append(_of_type(self._name()))
         return Path(tuple(steps), name)
 
     def _nested(self, parse: Callable[[], Path]) -> Path:
@@ -151,11 +187,14 @@ class _Parser:
             raise BadPath(_UNSUPPORTED)
         return name
 
-    def _invocation(self, steps: list[_Step]) -> str | None:
-        """Add the step for a name or a function call, and return the name if it is an element's."""
+    def _invocation(self, steps: list[_Step], before: str | None) -> str | None:
+        """Add the step for a name or a function call, and return the name if it is an element's.
+
+        `before` is the element that the last step names. That step may be replaced by one that skips most of a list.
+        """
         name = self._name()
         if self._takes("("):
-            steps.append(self._function(name))
+            self._add_function(steps, before, name)
         elif name[0].isupper():
             steps.append(_of_type(name))
         else:
@@ -163,26 +202,40 @@ class _Parser:
             return name
         return None
 
-    def _index(self) -> _Step:
+    def _index(self) -> slice:
         text = self._next()
         self.expect("]")
         if not text.isdigit():
             raise BadPath(_UNSUPPORTED)
-        return lambda nodes: nodes[int(text) : int(text) + 1]
+        return slice(int(text), int(text) + 1)
 
-    def _function(self, name: str) -> _Step:
+    @staticmethod
+    def _add_slice(steps: list[_Step], before: str | None, part: slice) -> None:
+        if before is None:
+            steps.append(lambda nodes: nodes[part])
+        else:
+            steps[-1] = partial(_some_children, before, part)
+
+    def _add_function(self, steps: list[_Step], before: str | None, name: str) -> None:
         if name == "where":
             criterion = self._nested(self._criterion)
-            return lambda nodes: [one for one in nodes if _truth(criterion.select(one))]
+            if before is not None and criterion.equalities:
+                steps[-1] = partial(_candidates, before, criterion.equalities)
+            steps.append(lambda nodes: [one for one in nodes if _truth(criterion.select(one))])
+            return
         if name == "extension":
             url = self._literal()
-            self.expect(")")
-            return lambda nodes: [one for one in _children(nodes, "extension") if one.members.get("url") == url]
-        step = _of_type(self._name()) if name in ("ofType", "as") else _WITHOUT_ARGUMENTS.get(name)
-        if step is None:
+            steps.append(partial(_candidates, name, (_Equality("url", Path.parse("url"), url),)))
+            steps.append(lambda nodes: [one for one in nodes if one.members.get("url") == url])
+        elif name in ("first", "last"):
+            self._add_slice(steps, before, slice(1) if name == "first" else slice(-1, None))
+        elif name in ("ofType", "as"):
+            steps.append(_of_type(self._name()))
+        elif name in _WITHOUT_ARGUMENTS:
+            steps.append(_WITHOUT_ARGUMENTS[name])
+        else:
             raise BadPath(_UNSUPPORTED)
         self.expect(")")
-        return step
 
     def _criterion(self) -> Path:
         """Parse comparisons that are joined by `and`, which binds first, and `or`."""
@@ -194,12 +247,15 @@ class _Parser:
         def evaluate(nodes: list[Node]) -> list[Node]:
             return _boolean(any(all(_truth(one.select(nodes[0])) for one in group) for group in groups))
 
-        return Path((evaluate,), None)
+        required = groups[0] if len(groups) == 1 else []
+        return Path((evaluate,), None, tuple(equality for one in required for equality in one.equalities))
 
     def _comparison(self) -> Path:
         if self._takes("("):
             return self._nested(self._criterion)
+        tokens = [*self._tokens]
         left = self.path()
+        text = " ".join(tokens[len(self._tokens) :])
         if self._tokens[-1:] not in (["="], ["!="]):
             return left
         is_equal, wanted = self._next() == "=", self._literal()
@@ -208,9 +264,9 @@ class _Parser:
             values = [(type(one.value), one.value) for one in nodes if one.value is not None]
             return _boolean((values == [(type(wanted), wanted)]) == is_equal) if values else []
 
-        return Path((*left.steps, compare), None)
+        return Path((*left.steps, compare), None, (_Equality(text, left, wanted),) if is_equal else ())
 
-    def _literal(self) -> object:
+    def _literal(self) -> Hashable:
         text = self._next()
         if text in ("true", "false"):
             return text == "true"
@@ -220,7 +276,7 @@ class _Parser:
             raise BadPath(_UNSUPPORTED)
         as_json = re.sub(r"\\.|\"", lambda found: _ESCAPES.get(found[0], found[0]), text[1:-1])
         try:
-            return json.loads(f'"{as_json}"', strict=False)
+            return str(json.loads(f'"{as_json}"', strict=False))
         except ValueError as error:
             raise BadPath(_UNSUPPORTED) from error
 
@@ -235,12 +291,29 @@ def _children(nodes: list[Node], name: str) -> list[Node]:
     return found
 
 
+def _candidates(name: str, equalities: tuple[_Equality, ...], nodes: list[Node]) -> list[Node]:
+    """Return at least those values of an element for which the comparisons hold."""
+    if len(nodes) != 1 or (items := nodes[0].indexed(element := nodes[0].elements(name)[0])) is None:
+        return _children(nodes, name)
+    try:
+        fewest = min((one.holders(nodes[0], element, items) for one in equalities), key=len)
+    except BadPath:  # The criterion may never get as far as this comparison.
+        return _children(nodes, name)
+    return [nodes[0].child(element, place, items[place]) for place in nodes[0].work.places(items, fewest)]
+
+
+def _some_children(name: str, part: slice, nodes: list[Node]) -> list[Node]:
+    if len(nodes) != 1 or (items := nodes[0].indexed(element := nodes[0].elements(name)[0])) is None:
+        return _children(nodes, name)[part]
+    return [nodes[0].child(element, place, items[place]) for place in range(len(items))[part]]
+
+
 def _of_type(name: str) -> _Step:
     return lambda nodes: [one for one in nodes if one.type == name]
 
 
 def _boolean(value: bool) -> list[Node]:
-    return [Node(value, "boolean")]
+    return [Node(value, "boolean", PatchWork(0))]
 
 
 def _truth(nodes: list[Node]) -> bool:
@@ -251,8 +324,6 @@ def _truth(nodes: list[Node]) -> bool:
 
 _ESCAPES = {"\\'": "'", "\\`": "`", '"': '\\"'}
 _WITHOUT_ARGUMENTS: dict[str, _Step] = {
-    "first": lambda nodes: nodes[:1],
-    "last": lambda nodes: nodes[-1:],
     "exists": lambda nodes: _boolean(bool(nodes)),
     "empty": lambda nodes: _boolean(not nodes),
     "not": lambda nodes: _boolean(not _truth(nodes)) if nodes else [],

@@ -5,6 +5,7 @@ from typing import Any, TypeAlias
 
 from p2pledger.gateway.formats.exact_json import DEPTH_MAX, Number
 from p2pledger.gateway.formats.fhirpath import BadPath, Node, Path, pairs_in
+from p2pledger.gateway.formats.patch_work import PatchWork
 from p2pledger.gateway.formats.structures import RESOURCE, Element, choice_name
 
 _Pair: TypeAlias = tuple[Any, Any]
@@ -20,15 +21,15 @@ _JSON_TYPES = {"boolean": bool, **dict.fromkeys(("decimal", "integer", "positive
 _QUANTITIES = {"Quantity", "Age", "Count", "Distance", "Duration"}
 
 
-def apply(resource: dict[str, Any], operation: Any) -> None:
-    """Apply one `parameter` of a patch to a resource, in place. Raises BadPath."""
+def apply(resource: dict[str, Any], operation: Any, work: PatchWork) -> None:
+    """Apply one `parameter` of a patch to a resource, in place. Raises BadPath or TooMuchWork."""
     parts = {one["name"]: one for one in _parts(operation)}
     kind = _plain(parts.get("type", {}), str)
     if operation.get("name") != "operation" or len(parts) < len(operation["part"]) or kind not in _PARTS:
         raise BadPath("it must be an operation of the type add, insert, delete, replace or move, with each part once")
     if parts.keys() - {"type"} != _PARTS[kind]:
         raise BadPath(f"an operation of the type {kind} has the parts type, {', '.join(sorted(_PARTS[kind]))}")
-    root, path = Node(resource, resource["resourceType"]), Path.parse(_plain(parts["path"], str))
+    root, path = Node(resource, resource["resourceType"], work), Path.parse(_plain(parts["path"], str))
     if path.steps and not Path(path.steps[:1], None).select(root) and _plain(parts["path"], str)[:1].isupper():
         raise BadPath("the path starts with another type of resource")
     if kind == "add":
@@ -48,15 +49,13 @@ def _add(parent: Node, name: str, part: Mapping[str, Any], depth: int) -> None:
     element, pair = _value(parent.elements(name), part, depth)
     if not element.repeats and any(parent.children(element.stem)):
         raise BadPath("the element has a value already; use replace")
-    _store(parent, element, [*pairs_in(parent.members, element.name), pair])
+    _splice(parent, element, slice(_count(parent, element), None), [pair])
 
 
 def _replace(node: Node, part: Mapping[str, Any]) -> None:
     parent, old = _place(node)
     element, pair = _value(parent.elements(old.stem), part, 0)
-    pairs = pairs_in(parent.members, old.name)
-    pairs[node.index] = pair
-    _store(parent, element, pairs)
+    _splice(parent, element, slice(node.index, node.index + 1), [pair])
     if element != old:  # Another alternative of a choice element.
         _store(parent, old, [])
 
@@ -64,9 +63,7 @@ def _replace(node: Node, part: Mapping[str, Any]) -> None:
 def _delete(node: Node) -> None:
     """Remove a value, and with it every element that would be left empty."""
     parent, element = _place(node)
-    pairs = pairs_in(parent.members, element.name)
-    del pairs[node.index]
-    _store(parent, element, pairs)
+    _splice(parent, element, slice(node.index, node.index + 1), [])
     if not parent.members and (parent.value is None or isinstance(parent.value, dict)):
         _delete(parent)
 
@@ -76,13 +73,38 @@ def _reorder(parent: Node, name: str, parts: Mapping[str, Mapping[str, Any]]) ->
     element = parent.elements(name)[0]
     if not element.repeats:
         raise BadPath("the path must end with the name of a list")
-    pairs = pairs_in(parent.members, element.name)
+    count = _count(parent, element)
     if "index" in parts:
-        pairs.insert(_position(parts["index"], len(pairs)), _value([element], parts["value"], 0)[1])
+        place, pairs = _position(parts["index"], count), [_value([element], parts["value"], 0)[1]]
     else:
-        moved = pairs.pop(_position(parts["source"], len(pairs) - 1))
-        pairs.insert(_position(parts["destination"], len(pairs)), moved)
-    _store(parent, element, pairs)
+        source, place = (_position(parts[one], count - 1) for one in ("source", "destination"))
+        if source == place:
+            return
+        pairs = _splice(parent, element, slice(source, source + 1), [])
+    _splice(parent, element, slice(place, place), pairs)
+
+
+def _count(parent: Node, element: Element) -> int:
+    return len(parent.indexed(element) or pairs_in(parent.members, element.name))
+
+
+def _splice(parent: Node, element: Element, part: slice, new: list[_Pair]) -> list[_Pair]:
+    """Replace some of an element's values, and return the old ones."""
+    node = parent
+    while node.parent is not None and node.element is not None:
+        node.work.note_change(node.parent.members.get(node.element.name), node.value)
+        node = node.parent
+    if (items := parent.indexed(element)) is None:
+        pairs = pairs_in(parent.members, element.name)
+        parent.work.spend(len(pairs) // 4)
+        old, pairs[part] = pairs[part], new
+        _store(parent, element, pairs)
+        return old
+    old = [(one, None) for one in items[part]]
+    parent.work.splice(items, part, [value for value, _ in new])
+    if not items:
+        _store(parent, element, [])
+    return old
 
 
 def _store(parent: Node, element: Element, pairs: list[_Pair]) -> None:
@@ -110,7 +132,7 @@ def _value(alternatives: list[Element], part: Mapping[str, Any], depth: int) -> 
         raise BadPath("a value must have exactly one of value[x], resource and part")
     (name,), first = names, alternatives[0]
     if name == "part" and len(alternatives) == 1 and not first.is_primitive and first.type != RESOURCE:
-        built = Node({}, first.type)
+        built = Node({}, first.type, PatchWork(0))
         for one in _parts(part):
             _add(built, one["name"], one, depth + 1)
         return first, (built.value, None)

@@ -1,6 +1,8 @@
 """Parse a JSON Patch (RFC 6902) or a FHIRPath Patch, and apply it. What the result may be is the writer's business."""
 
+import re
 from base64 import b64decode
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -11,6 +13,9 @@ import jsonpointer
 from p2pledger.gateway.formats import exact_json, fhirpath_patch
 from p2pledger.gateway.formats.fhirpath import BadPath
 from p2pledger.gateway.formats.media_types import JSON_PATCH, bare
+from p2pledger.gateway.formats.patch_work import PatchWork, TooMuchWork
+from p2pledger.gateway.formats.validation import flaws
+from p2pledger.gateway.search.definitions import values_at
 from p2pledger.http.errors import Fault, RequestError
 
 OPERATIONS_MAX = 1_000
@@ -19,7 +24,7 @@ _COPIED_BYTES_MAX = 16 * 1024 * 1024
 _MALFORMED = Fault(
     400,
     "invalid",
-    f"The body must be a JSON Patch, or a FHIRPath Patch in a Parameters resource, of 1 to {OPERATIONS_MAX:,} "
+    f"The body must be a JSON Patch, or a FHIRPath Patch in a Parameters resource, of up to {OPERATIONS_MAX:,} "
     "operations.",
 )
 
@@ -41,10 +46,22 @@ class Patch:
                 found = exact_json.load(b64decode(found.get("data"), validate=True))
         except (ValueError, TypeError) as error:
             raise RequestError(_MALFORMED) from error
-        operations = found.get("parameter") if kind == "Parameters" else found
-        if not isinstance(operations, list) or not 0 < len(operations) <= OPERATIONS_MAX:
+        operations = found.get("parameter", []) if kind == "Parameters" else found
+        if not isinstance(operations, list) or len(operations) > OPERATIONS_MAX:
+            raise RequestError(_MALFORMED)
+        if kind == "Parameters" and not operations and any(flaws(found)):  # The operations may be misspelt.
             raise RequestError(_MALFORMED)
         return Patch(operations, is_json_patch=kind != "Parameters")
+
+    @property
+    def reads_values(self) -> bool:
+        """Whether the patch compares or copies what the record says, and so could be used to read it."""
+        if self.is_json_patch:
+            return any(one in ("test", "copy", "move") for one in values_at(self.operations, ["op"]))
+        paths = (one for one in values_at(self.operations, ["part"]) if "path" in values_at(one, ["name"]))
+        return any(
+            re.search(r"\bwhere\b", str(text)) for one in paths if isinstance(one, dict) for text in one.values()
+        )
 
     def applied_to(self, data: bytes, checkpoint: Callable[[], None] = lambda: None) -> bytes:
         """Return a resource after all operations. Raises RequestError, which never quotes the resource.
@@ -52,7 +69,7 @@ class Patch:
         `checkpoint` is called before each operation, and may raise to stop the work.
         """
         resource, copied = exact_json.load(data), 0
-        kind = resource["resourceType"]
+        kind, work = resource["resourceType"], PatchWork(len(data))
         for number, operation in enumerate(self.operations, start=1):
             checkpoint()
             try:
@@ -62,9 +79,11 @@ class Patch:
                         raise _failure(number, "the patch copies too much")
                     resource = jsonpatch.JsonPatch([operation]).apply(resource, in_place=True)
                 else:
-                    fhirpath_patch.apply(resource, operation)
+                    fhirpath_patch.apply(resource, operation, work)
             except BadPath as error:
                 raise _failure(number, str(error)) from error
+            except TooMuchWork as error:
+                raise _failure(number, "the patch searches long lists too often; split it, or send a PUT") from error
             except jsonpatch.JsonPatchTestFailed as error:
                 raise _failure(number, "its test has failed") from error
             except _JSON_PATCH_ERRORS as error:
@@ -75,6 +94,16 @@ class Patch:
             return exact_json.dump(resource)
         except ValueError as error:
             raise RequestError(_MALFORMED) from error
+
+
+def require_no_new_flaws(before: bytes, after: bytes) -> None:
+    """Refuse the result of a patch unless it is valid R4, apart from the flaws that the record had already.
+
+    A server refuses such a patch, but silently drops the element from the update that the gateway makes of it.
+    """
+    found = Counter(flaws(exact_json.load(after)))
+    if found and (new := found - Counter(flaws(exact_json.load(before)))):
+        raise RequestError(Fault(400, "invalid", f"The patched record would not be valid R4: {next(iter(new))}."))
 
 
 _JSON_PATCH_ERRORS = (

@@ -27,6 +27,9 @@ class Element:
     repeats: bool
     is_attribute: bool
     """Whether XML has it as an attribute."""
+    is_required: bool = False
+    codes: frozenset[str] = frozenset()
+    """The only codes that it can have, if R4 lists them."""
 
     @property
     def is_primitive(self) -> bool:
@@ -45,11 +48,22 @@ def elements_of(type_name: str) -> Mapping[str, Element]:
     base, children = _table()["Element" if type_name[0].islower() else type_name]
     found = {} if base == "-" else dict(elements_of(base))
     for child in children.split() if children != "-" else ():
-        marked, _, types = child.partition(":")
-        stem, is_choice = marked.strip("@*").removesuffix("[x]"), "[x]" in marked
+        marked, types, *listed = child.split(":", 2)
+        codes = frozenset(code for one in listed for code in one.split("|"))
+        stem, is_choice = marked.strip("@!*").removesuffix("[x]"), "[x]" in marked
         for one in types.split("|"):
             name = choice_name(stem, one) if is_choice else stem
-            found[name] = Element(name, stem, one, marked.endswith("*"), marked.startswith("@"))
+            found[name] = Element(name, stem, one, marked.endswith("*"), marked.startswith("@"), "!" in marked, codes)
+    return found
+
+
+@cache
+def alternatives_of(type_name: str) -> Mapping[str, list[Element]]:
+    """Return the children of a type by their names in JSON and in FHIRPath, where a choice has only one name."""
+    found = dict[str, list[Element]]()
+    for element in elements_of(type_name).values():
+        for name in {element.name, element.stem}:
+            found.setdefault(name, []).append(element)
     return found
 
 

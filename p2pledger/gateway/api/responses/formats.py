@@ -42,7 +42,12 @@ async def formatted(request: Request, reply: HttpReply, media_type: str) -> Http
         resource = exact_json.load(reply.body)
         if "_format" in request.query_params:
             _keep_format(resource)
-        return fhir_xml.to_xml(resource)
+        try:
+            return fhir_xml.to_xml(resource)
+        except fhir_xml.NotConvertible as error:
+            if name := fhir_xml.unconvertible_entry(resource):
+                raise fhir_xml.NotConvertible(f"in {name}, {error}") from error
+            raise
 
     try:
         body = convert() if len(reply.body) <= _QUICK_BYTES else await trio.to_thread.run_sync(convert)
