@@ -32,6 +32,7 @@ from p2pledger.vault.custodian_wire import (
     ChangedReply,
     ChartReply,
     CheckStaffList,
+    CorrectRecord,
     CosignedReply,
     CosignEmergency,
     DescribeChart,
@@ -421,6 +422,11 @@ class CustodianClient:
         question = ReviseRecord(data, (patient[0], Bytes16(patient[1])), earlier)
         (taken,) = (await self.links.ask(self.address, question, TakenReply)).records
         return taken
+
+    async def correct(self, data: bytes, patient: tuple[str, bytes], version: str) -> TakenRecord:
+        """Ingest a declared source's record as the next version of the one with its id (`CorrectRecord`)."""
+        question = CorrectRecord(data, (patient[0], Bytes16(patient[1])), version)
+        return (await self.links.ask(self.address, question, TakenReply)).records[0]
 
     async def enrolled(self, subject: str) -> EnrolledReply:
         """Look up an enrolled member of staff. Raises Rejected: E_NOT_FOUND, or E_ROLE if not on the staff list."""

@@ -33,6 +33,8 @@ class RoleLimits:
     """
     purposes: tuple[Purpose, ...] = ()
     """The allowed purposes of use. The first is the default for a request that names none. Empty: any."""
+    is_source: bool = False
+    """Whether this is a program that may write records that it may not read."""
 
     def allows_type(self, resource_type: str) -> bool:
         return not self.types or resource_type in self.types
@@ -56,7 +58,7 @@ class RoleLimits:
 NO_LIMITS = RoleLimits()
 
 
-class RoleLimitsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RoleLimitsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Limits on what a role or a program may ask for. Consents decide within these limits."""
 
     types: tuple[str, ...] = ()
@@ -65,6 +67,10 @@ class RoleLimitsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     """Show only records of this many past months. 0: no limit."""
     purposes: tuple[Purpose, ...] = ()
     """The allowed purposes of use; the first is the default. Empty: any."""
+    source: bool | None = None
+    """For a program only: whether it is one of the hospital's own systems, which files and corrects records whatever a
+    patient has restricted. `doctor` asks for this setting once a program writes.
+    """
 
 
 _TABLE, _ROW = "role limits", b"1"
@@ -119,7 +125,8 @@ class RoleLimitTable(msgspec.Struct, frozen=True, omit_defaults=True):
         found = self.services.get(subject) or next((known[role] for role in roles if role in known), None)
         if found is None:
             return NO_LIMITS
-        return RoleLimits(frozenset(found.types), _first_month(found.months, now_ms), found.purposes)
+        is_source = subject in self.services and bool(found.source)
+        return RoleLimits(frozenset(found.types), _first_month(found.months, now_ms), found.purposes, is_source)
 
 
 def stored_role_limits(tables: Store) -> RoleLimitTable:

@@ -18,6 +18,7 @@ from typing import Any
 from p2pledger.fhir.cda import ClinicalDocument, names_cda_root, read_cda
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.concepts import Concept, concepts
+from p2pledger.fhir.patient_identity import PatientIdentity
 from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.fhir.spans import ExtractedResource, Resource
@@ -27,6 +28,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 
 _FINDINGS, _PART = "urn:p2pledger:file-findings", "urn:p2pledger:file-part"
+_PATIENT = "urn:p2pledger:file-patient"
+"""An extension beside the findings, because release 0.4.0 cannot read findings with a further member."""
 _ATTACHMENTS = ("attachment", "Attachment", "content", "presentedForm")
 """The ends of the names of the elements that hold a file. A portrait in `photo` says nothing about care."""
 _CONFIDENTIALITY = coding_of("R")["system"]
@@ -39,7 +42,7 @@ _ROOT_BYTES = 64 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """What one file says about its own sensitivity."""
+    """What one file says about its own sensitivity, and whom it is about."""
 
     coded: Resource = field(default_factory=dict)
     """Its marks and concepts, in the form in which `sensitivity.marks` and `code_tables.judge` read a resource."""
@@ -47,13 +50,15 @@ class Findings:
     """False if it has no codes to judge it by, or embeds a file that has none."""
     problem: str = ""
     """Why a document that should have codes cannot be read. It then counts as restricted."""
+    patient: PatientIdentity | None = None
 
     @staticmethod
     def of_cda(document: ClinicalDocument) -> "Findings":
         """Return the findings in a CDA document."""
         # Each code has a list of its own, or a reason in one section would explain away a bare R in another.
         coded = _coded(([one] for one in document.confidentiality), document.concepts)
-        return Findings(coded, is_examined=document.has_entries and not document.has_embedded_files)
+        is_examined = document.has_entries and not document.has_embedded_files
+        return Findings(coded, is_examined, patient=PatientIdentity.of_record_target(document))
 
     @staticmethod
     def of_unreadable(problem: str) -> "Findings":
@@ -116,7 +121,9 @@ def with_findings(binary: Resource, findings: Findings, parts: Sequence[str] = (
     The findings are one string, so that nothing takes a reference in the file for one of the record's own.
     """
     text = json.dumps([findings.coded, findings.is_examined, findings.problem], separators=(",", ":"))
-    listed = ({"url": _PART, "valueReference": {"reference": f"Binary/{one}"}} for one in parts)
+    listed: list[Resource] = [{"url": _PART, "valueReference": {"reference": f"Binary/{one}"}} for one in parts]
+    if (patient := findings.patient) is not None:
+        listed.append({"url": _PATIENT, "valueString": json.dumps([sorted(patient.identifiers), patient.birth_date])})
     return {**without_content(binary), "_data": {"extension": [{"url": _FINDINGS, "valueString": text}, *listed]}}
 
 
@@ -136,6 +143,13 @@ def findings_in(item: ExtractedResource) -> tuple[Findings, ...]:
     if item.media_type != "application/fhir+json":  # The record is a file, and `resource` describes it.
         return (*_in_resource(item.resource.get("contained")),)
     return (*_in_resource(item.resource),) if item.resource_type == "Binary" or b'data"' in item.data else ()
+
+
+def patients_in(item: ExtractedResource) -> list[PatientIdentity]:
+    """Return whom the documents in a record are about, as far as they say."""
+    if item.media_type != "application/fhir+json":
+        return [*filter(None, [examine([item.data]).patient])]
+    return [one.patient for one in item.derived(findings_in) if one.patient is not None]
 
 
 def _in_resource(resource: object) -> Iterator[Findings]:
@@ -160,10 +174,18 @@ def _stated(binary: Mapping[str, Any]) -> Findings:
         if one.get("url") == _FINDINGS:
             try:
                 coded, is_examined, problem = json.loads(one["valueString"])
-                return Findings(dict(coded), bool(is_examined), str(problem))
+                return Findings(dict(coded), bool(is_examined), str(problem), _stated_patient(binary))
             except (KeyError, TypeError, ValueError, RecursionError):
                 return Findings.of_unreadable("the stored findings are malformed")
     return Findings()
+
+
+def _stated_patient(binary: Mapping[str, Any]) -> PatientIdentity | None:
+    for one, _ in objects_in(binary.get("_data")):
+        if one.get("url") == _PATIENT:
+            identifiers, born = json.loads(one["valueString"])
+            return PatientIdentity(frozenset((str(system), str(value)) for system, value in identifiers), str(born))
+    return None
 
 
 def _of_fhir(chunks: Iterable[bytes]) -> Findings:
@@ -182,7 +204,7 @@ def _of_fhir(chunks: Iterable[bytes]) -> Findings:
         raise InvalidInput(f"the FHIR document cannot be read: {error}") from error
     except (ValueError, RecursionError) as error:
         raise InvalidInput("the FHIR document is not valid JSON") from error
-    return Findings(coded, is_examined=all(one.is_examined for one in inner))
+    return Findings(coded, all(one.is_examined for one in inner), patient=PatientIdentity.of_fhir_document(document))
 
 
 def _marks(value: object) -> Iterator[list[tuple[str, str]]]:

@@ -1,14 +1,16 @@
-"""Tell whether a CDA document is about the same person as a Patient resource, or as another document.
+"""Tell whether a CDA or FHIR document is about the same person as a Patient resource, or as another document.
 
-CDA has no FHIR id, so identifiers and dates of birth are compared. Names are not, since they change and are misspelt.
+Its ids are not ours, so identifiers and dates of birth are compared. Names change and are misspelt.
 """
 
 import json
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
-from p2pledger.fhir.cda import Identifier, read_cda, system_of
-from p2pledger.fhir.resources import objects_in
+from p2pledger.fhir.cda import ClinicalDocument, Identifier, read_cda, system_of
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.xml_text import looks_like_xml
 from p2pledger.primitives.errors import InvalidInput
 
@@ -27,7 +29,22 @@ class PatientIdentity:
     @staticmethod
     def of_patient(data: bytes) -> "PatientIdentity":
         """Read a Patient resource."""
-        patient = json.loads(data)
+        return PatientIdentity._of_resource(json.loads(data))
+
+    @staticmethod
+    def of_fhir_document(bundle: Any) -> "PatientIdentity | None":
+        """Read the Patient that is the subject of a document's Composition, if the document has that."""
+        entries = [
+            (x.get("fullUrl"), x["resource"]) for x, _ in objects_in(bundle) if isinstance(x.get("resource"), dict)
+        ]
+        subject = next((one.get("subject") for _, one in entries if one.get("resourceType") == "Composition"), None)
+        if not isinstance(subject, dict) or not isinstance(address := subject.get("reference"), str):
+            return None
+        named = (one for url, one in entries if address == url or local_id(address) == one.get("id"))
+        return next((PatientIdentity._of_resource(one) for one in named if one.get("resourceType") == "Patient"), None)
+
+    @staticmethod
+    def _of_resource(patient: Mapping[str, Any]) -> "PatientIdentity":
         found = (one for one, element in objects_in(patient.get("identifier")) if not element)
         pairs = ((one.get("system"), one.get("value")) for one in found)
         named = [(system, value) for system, value in pairs if isinstance(system, str) and isinstance(value, str)]
@@ -38,9 +55,18 @@ class PatientIdentity:
         """Read a document's `recordTarget`. Return None for a file that is not a readable CDA document."""
         with suppress(InvalidInput):
             if looks_like_xml(data) and (document := read_cda([data])) is not None:
-                named = [one for patient in document.patients for one in patient]
-                return PatientIdentity(_comparable(named), document.birth_date if len(document.patients) == 1 else "")
+                return PatientIdentity.of_record_target(document)
         return None
+
+    @staticmethod
+    def of_record_target(document: ClinicalDocument) -> "PatientIdentity":
+        """Read the patient of a parsed CDA document."""
+        named = [one for patient in document.patients for one in patient]
+        return PatientIdentity(_comparable(named), document.birth_date if len(document.patients) == 1 else "")
+
+    def contradiction_among(self, known: "Sequence[PatientIdentity]") -> str | None:
+        """Name a contradiction with what is known of a patient, unless one of her records matches."""
+        return None if any(map(self.matches, known)) else next(filter(None, map(self.contradiction, known)), None)
 
     def matches(self, other: "PatientIdentity") -> bool:
         """Return whether the two share an identifier, and contradict each other in nothing."""

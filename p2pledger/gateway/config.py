@@ -472,9 +472,11 @@ def _check_credentials(overlay: OverlaySection) -> None:
 
 
 def check_role_limits(limits: RoleLimitTable) -> None:
-    """Raise ConfigError for a resource type that no gateway serves."""
+    """Raise ConfigError for a resource type that no gateway serves, or a role that is declared as a source."""
     for name, one in limits.by_setting().items():
         _check_among(f"{name}.types", one.types, [*OVERLAY.types])
+        if one.source is not None and name.startswith("roles."):
+            raise ConfigError(f"{name}.source: only a program under [services] can be a source")
 
 
 def _check_among(setting: str, types: Sequence[str], allowed: Sequence[str]) -> None:

@@ -30,6 +30,7 @@ def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
         found = [*findings_of(setup, report, results), *await _unused_nodes(setup, running)]
         if labels is not None and not any(one.is_fault for one in found):  # An outage must be reported in time.
             found += await labels.findings(running.rules.labels)
+        found += await running.fhir.feeds.findings(running.rules.undeclared_programs())
         return JSONResponse([one._asdict() for one in found])
 
     return Route("/checks", answer)

@@ -85,6 +85,11 @@ class GatewayRules:
         """Return a reader's limits, as `RoleLimitTable.for_reader` does."""
         return self._own_limits.over(self._known().limits).for_reader(subject, roles, now_ms)
 
+    def undeclared_programs(self) -> list[str]:
+        """Return the known programs whose settings do not say whether they are sources."""
+        limits = self._own_limits if self._home is None else self._own_limits.over(self._home.limits)
+        return [name for name, one in limits.services.items() if one.source is None]
+
     def _known(self) -> Rules:
         if self._home is None:
             raise Unavailable("this gateway has yet to get the label tables and role limits from its vault service")

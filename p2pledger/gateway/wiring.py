@@ -83,6 +83,7 @@ from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.conditions import ConditionLocks
+from p2pledger.gateway.writes.feeds import Feeds
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
@@ -360,6 +361,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             file_space=setup.file_space,
             has_versioned_locations=config.versioned_locations,
             label_warnings=LabelWarnings(rules.labels),
+            feeds=Feeds(parts.hints),
         )
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()

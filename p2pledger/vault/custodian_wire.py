@@ -115,6 +115,11 @@ class ListIdentifiers(Record, frozen=True, tag=60):
     value: Name
 
 
+ABOUT_ANOTHER_PERSON = "a document gives another identifier or date of birth than its patient's chart"
+SUBMITTED_BEFORE = "the chart has a document with this masterIdentifier already"
+"""The details of E_FHIR_INVALID that a gateway recognises."""
+
+
 class TakeIn(Record, frozen=True, tag=11):
     """Ingest records: label, encrypt and commit to all of them, or to none. Reply: TakenReply.
 
@@ -251,6 +256,18 @@ class ReviseRecord(Record, frozen=True, tag=19):
     patient: tuple[Name, Bytes16]
     """How the record refers to its patient, and the patient id, as in `TakeIn.patients`."""
     earlier: RecordRef
+
+
+class CorrectRecord(Record, frozen=True, tag=470):
+    """Like ReviseRecord, for a declared source, which has not read the record. It keeps its protection.
+
+    Fails with E_NOT_FOUND if the patient has no such record. Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
+    patient: tuple[Name, Bytes16]
+    version: Annotated[str, Meta(max_length=64)]
+    """The FHIR versionId that must be the latest. Empty: whichever is."""
 
 
 class ListChanged(Record, frozen=True, tag=200):
@@ -423,6 +440,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | ProposeEnd
     | ListProposed
     | ReviseRecord
+    | CorrectRecord
     | ListChanged
     | ListVersions
     | ListCosigned

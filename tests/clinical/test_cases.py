@@ -91,7 +91,7 @@ def test_the_browser_has_the_same_codes():
 
 def test_each_hazard_names_tests_that_exist():
     root = Path(__file__).parents[2]
-    rows = re.findall(r"^\| H\d+ \|.*", (root / "docs/hazard-log.md").read_text("utf-8"), re.MULTILINE)
+    rows = re.findall(r"^\| HF?\d+ \|.*", (root / "docs/hazard-log.md").read_text("utf-8"), re.MULTILINE)
     assert len(rows) > 10
     for row in rows:
         cited = re.findall(r'`([\w/.-]+\.(?:py|ts|json))`: ((?:"[^"]+"[,; ]*)+)', row.split("|")[-2])

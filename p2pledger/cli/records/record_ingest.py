@@ -199,6 +199,8 @@ def _confirm_patients(vault: "Vault", charts: "Charts", pids: "Mapping[str, byte
         identifying = charts.identifying(name)
         if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
             _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source), yes)
+        if charts.has_attached_documents and (part := next(charts.parts(name), None)) is not None:
+            identifying = part.chart or part.items
         confirm_cda_patients(vault, pid, identifying, yes)
 
 
@@ -220,13 +222,15 @@ def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str
 
 
 def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", yes: bool) -> None:
-    """Ask about each CDA document that seems to be about somebody else, and warn if one cannot be checked."""
+    """Ask about each document that seems to be about somebody else, and warn if one cannot be checked."""
     from p2pledger.custodian.ingest.cda_patients import check_cda_patients
 
     found = check_cda_patients(vault, pid, items)
     for message in found.unchecked:
         say(f"warning: {message}")
     for message in found.mismatches:
+        if not yes and not sys.stdin.isatty():
+            raise InvalidInput(f"{message}. Nothing was ingested; if this is the same person, add --yes")
         _confirm_same_patient(message, yes)
 
 

@@ -1,10 +1,11 @@
-"""Check that CDA documents are about the patient into whose chart they are to go."""
+"""Check that CDA and FHIR documents are about the patient into whose chart they are to go."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
+from p2pledger.fhir.file_contents import patients_in
 from p2pledger.fhir.patient_identity import PatientIdentity
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import Rejected
@@ -21,24 +22,24 @@ class PatientCheck:
 
 
 def check_cda_patients(vault: Vault, pid: bytes, items: Sequence[ExtractedResource]) -> PatientCheck:
-    """Compare the CDA documents among incoming records with the chart. Raises like `Vault.chart`.
+    """Compare the documents in incoming records with the chart. Raises like `Vault.chart`.
 
     Patient resources decide. Where they have nothing to compare, the chart's other CDA documents do.
     """
     incoming, result = dict[PatientIdentity, str](), PatientCheck()
     for item in items:
-        if item.resource_type != "Patient" and (identity := PatientIdentity.of_cda(item.data)) is not None:
+        for identity in patients_in(item):
             incoming.setdefault(identity, item.place.removesuffix(", document"))
     if not incoming:
         return result
     arriving = (one.data for one in items if one.resource_type == "Patient")
-    patients = [*map(PatientIdentity.of_patient, [*_stored(vault, pid, "Patient"), *arriving])]
+    patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving])]
     documents: list[PatientIdentity] | None = None
     for identity, place in incoming.items():
         if any(one.matches(identity) for one in patients):
             continue
         if documents is None:
-            documents = [*filter(None, map(PatientIdentity.of_cda, _stored(vault, pid, CDA_MEDIA_TYPE)))]
+            documents = [*filter(None, map(PatientIdentity.of_cda, stored_records(vault, pid, CDA_MEDIA_TYPE)))]
         if found := next(filter(None, (one.contradiction(identity) for one in [*patients, *documents])), None):
             result.mismatches.append(
                 f"the patient in {place} has another {found} than the chart of {pid.hex()} has so far"
@@ -52,9 +53,9 @@ def check_cda_patients(vault: Vault, pid: bytes, items: Sequence[ExtractedResour
     return result
 
 
-def _stored(vault: Vault, pid: bytes, kind: str) -> Iterator[bytes]:
-    """Yield the latest versions of a chart's records of one resource type or media type."""
+def stored_records(vault: Vault, pid: bytes, kind: str) -> Iterator[bytes]:
+    """Yield the latest versions of a chart's resources of one type, or of its files of one media type."""
     for manifest, entry in last_versions(vault.chart(pid)):
-        if kind in (entry.resource_type, entry.media_type):
+        if kind == (entry.resource_type if entry.media_type == "application/fhir+json" else entry.media_type):
             with suppress(Rejected):  # A damaged record confirms nothing, so the document is reported as unchecked.
                 yield vault.open_entry(manifest, entry)

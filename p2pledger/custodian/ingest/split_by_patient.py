@@ -22,6 +22,7 @@ from p2pledger.custodian.ingest.spool import LazySequence, Spool
 from p2pledger.fhir.attachments import FileLinks, file_addresses, file_id
 from p2pledger.fhir.cda import names_cda_root
 from p2pledger.fhir.clinical_dates import months_of
+from p2pledger.fhir.file_contents import patients_in
 from p2pledger.fhir.identity import is_server, source_of
 from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
@@ -137,6 +138,8 @@ class Charts:
         """The patients who have a Patient resource in the files."""
         self._identifying: set[int] = set()
         """The spool positions of Patient resources and CDA documents."""
+        self.has_attached_documents = False
+        """Whether a FHIR record holds a file that says whom it is about."""
         self._shared: list[_Shared] = []
         self._names: dict[str, int] = {}
         """The index of the shared resource that each reference resolves to."""
@@ -259,6 +262,8 @@ class Charts:
         at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle, description)))
         if description is not None or found.resource_type == "Patient":
             self._identifying.add(at)
+        elif not self.has_attached_documents:
+            self.has_attached_documents = bool(patients_in(found))
         if b"Binary" in found.data:
             self._local_files.update(file_id(x) for x in file_addresses(found.resource) if x.startswith("Binary/"))
         subjects = self._people.add(found.resource, found.full_url)

@@ -62,6 +62,7 @@ from p2pledger.vault.custodian_wire import (
     CardsReply,
     ChartReply,
     CheckStaffList,
+    CorrectRecord,
     CosignEmergency,
     CustodianRequest,
     DescribeChart,
@@ -294,7 +295,7 @@ class CustodianDispatcher:
                 return IdentifiersReply(tuple(named))
             case TakeIn() | TakeFilePart():
                 return await (self._intake.take(request) if isinstance(request, TakeIn) else self._intake.part(request))
-            case ReviseRecord():
+            case ReviseRecord() | CorrectRecord():
                 return await self._intake.revise(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
                 return await self._handle_staff(request)

@@ -28,6 +28,7 @@ from p2pledger.custodian.ingest.seal import (
     prepare_part,
 )
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
+from p2pledger.custodian.service.intake_checks import check_new_documents, check_revised_document, corrected
 from p2pledger.custodian.service.patient_index import PeopleTable, Person, identifiers_in
 from p2pledger.fhir.file_contents import part_ids, without_content
 from p2pledger.fhir.meta import with_meta
@@ -43,7 +44,7 @@ from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.version_history import Lineage
-from p2pledger.vault.custodian_wire import ReviseRecord, TakeFilePart, TakeIn, TakenRecord, TakenReply
+from p2pledger.vault.custodian_wire import CorrectRecord, ReviseRecord, TakeFilePart, TakeIn, TakenRecord, TakenReply
 from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
@@ -94,19 +95,24 @@ class RecordIntake:
             await trio.to_thread.run_sync(self.people.enter_free, found.names)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
-    async def revise(self, request: ReviseRecord) -> TakenReply:
+    async def revise(self, request: ReviseRecord | CorrectRecord) -> TakenReply:
         """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
-        name, pid = request.patient
+        _, pid = request.patient
         async with self._slots, self._locked(pid):
             patient = await self._patient(pid)
-            taken = TakeIn(with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms())), ((name, pid),))
-            context = await self._ingest_context(taken, [patient])
+            context = await self._ingest_context(TakeIn(b"", (request.patient,)), [patient])
             if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
-            charts = await trio.to_thread.run_sync(_read, taken)
-            (part, *others) = charts.parts(name)
-            if others or len(part.items) != 1:
-                raise Rejected(Code.E_FHIR_INVALID, "more than one record: revise one record per request")
+            if isinstance(request, CorrectRecord):
+                (item,) = (await trio.to_thread.run_sync(_one_record, request.data, request.patient)).items
+                labeller = ChartLabeller(self.vault, context.judges, self._facts)
+                earlier, data = await trio.to_thread.run_sync(corrected, labeller, request, item)
+                if data is None:  # An earlier attempt may have stored this version without committing it.
+                    await self._commit(_PlannedBatches([earlier.batch_id]))
+                    return TakenReply((TakenRecord(pid, item.resource_type, item.resource.get("id"), earlier),))
+                request = ReviseRecord(data, request.patient, earlier)
+            dated = with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms()))
+            part = await trio.to_thread.run_sync(_one_record, dated, request.patient)
             digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
             part = replace(part, digest=digest, taken=[(0, request.earlier)])
             found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
@@ -139,6 +145,7 @@ class RecordIntake:
         part = replace(records, items=[*items, item], digest=digest, taken=[(len(items), None)])
         found = _PlannedBatches([batch_id_of(part, context, patient)])
         if not self.vault.has_batch(found.batches[0]):
+            check_new_documents(self.vault, patient.pid, items)
             judged = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, items, ()).judged
             labels = context.as_stored(judged).labels
             judged = LabellingResult([*labels, labels[place]], frozenset())
@@ -162,6 +169,7 @@ class RecordIntake:
             raise Rejected(Code.E_NOT_FOUND, f"record {earlier} is not an earlier version of this one")
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
+        check_revised_document(self.vault, patient.pid, item, earlier)
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
         found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
         labelled = self._labelled(replace(part, sources={0: source}), patient, context, {earlier}, found)
@@ -221,6 +229,7 @@ class RecordIntake:
                 if self.vault.has_batch(batch_id):
                     found.batches.append(batch_id)
                     continue
+                check_new_documents(self.vault, patient.pid, part.items)
                 labelled = self._labelled(part, patient, context, comparison.replaced_by(part.items), found)
                 for number, portion in enumerate(comparison.portions(labelled)):
                     if number:
@@ -301,6 +310,14 @@ def _listing_part(charts: Charts, name: str) -> tuple[str, ChartPart, int]:
                 if item.resource_type == "Binary" and name in part_ids(item.resource):
                     return patient, records, place
     raise Rejected(Code.E_FHIR_INVALID, "no Binary among the records lists this part")
+
+
+def _one_record(data: bytes, patient: tuple[str, Bytes16]) -> ChartPart:
+    """Parse a new version. Raises as `_read` does."""
+    (part, *others) = _read(TakeIn(data, (patient,))).parts(patient[0])
+    if others or len(part.items) != 1:
+        raise Rejected(Code.E_FHIR_INVALID, "more than one record: revise one record per request")
+    return part
 
 
 def _read(request: TakeIn) -> Charts:

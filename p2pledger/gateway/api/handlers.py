@@ -35,6 +35,15 @@ def preference(request: Request, name: str) -> str | None:
     return None if found is None else found[1]
 
 
+def header_text(request: Request, name: str) -> str | None:
+    """Return a header that may have any letters. Most clients send it in UTF-8, but browsers send it in Latin-1."""
+    text = request.headers.get(name)
+    try:
+        return None if text is None else text.encode("latin-1").decode()
+    except UnicodeDecodeError:
+        return text
+
+
 async def read_body(request: Request, bytes_max: int) -> bytes:
     """Read the request body. Raises RequestError if it exceeds `bytes_max` or the memory budget."""
     body = bytearray()

@@ -15,7 +15,7 @@ from starlette.routing import Route
 from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
-from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
+from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, header_text, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware, without_trailing_slash
 from p2pledger.gateway.api.record_operations import RecordOperations
 from p2pledger.gateway.api.refusals import NO_TYPE_HISTORY, require_type
@@ -43,6 +43,7 @@ from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.requests import require, valid_id
 from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.gateway.writes.feeds import Feeds
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
@@ -78,6 +79,7 @@ class FhirApi:
     file_space: FileSpace = field(default_factory=FileSpace)
     has_versioned_locations: bool = False
     label_warnings: LabelWarnings = field(default_factory=LabelWarnings)
+    feeds: Feeds = field(default_factory=Feeds)
 
     def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
@@ -123,6 +125,7 @@ class FhirApi:
                 self.file_space,
                 self.has_versioned_locations,
                 self.label_warnings,
+                self.feeds,
             )
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [
@@ -235,7 +238,7 @@ class FhirApi:
             asked = None if kind is None else (kind, permission)
             is_listing = permission == "s" or "$" in request.scope["path"]  # An operation lists a patient's records.
             caller = replace(caller, scopes=replace(caller.scopes, asked=asked, is_listing=is_listing))
-        purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
+        purpose, reason = request.headers.get("purpose-of-use"), header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
         return RecordQuery(
             caller,
@@ -300,15 +303,6 @@ def _named_chart(request: Request) -> str | None:
     """Return the patient whom a request for one record names, to tell records with the same id apart."""
     named = request.query_params.getlist("patient") if "id" in request.path_params else ()
     return ",".join(sorted({one.removeprefix("Patient/") for one in named})) or None  # Two patients name no chart.
-
-
-def _header_text(request: Request, name: str) -> str | None:
-    """Return a header that a person has typed. Most clients send it in UTF-8, but browsers send it in Latin-1."""
-    text = request.headers.get(name)
-    try:
-        return None if text is None else text.encode("latin-1").decode()
-    except UnicodeDecodeError:
-        return text
 
 
 def _require_scope(caller: Bearer, kind: str | None, permission: Permission) -> None:

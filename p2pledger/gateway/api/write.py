@@ -13,7 +13,7 @@ from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
 from p2pledger.gateway.api.batch import BatchDispatcher
-from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
+from p2pledger.gateway.api.handlers import Authenticate, header_text, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.refusals import require_type
 from p2pledger.gateway.api.responses.bundles import batch_reply, failed_read_reply, transaction_reply
@@ -29,6 +29,7 @@ from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import unsupported, valid_id
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, received_file, submission
+from p2pledger.gateway.writes.feeds import Feeds
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction, with_temporary_ids
 from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
@@ -51,6 +52,7 @@ class WriteRoutes:
     file_space: FileSpace
     has_versioned_locations: bool
     warnings: LabelWarnings
+    feeds: Feeds
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
@@ -92,7 +94,7 @@ class WriteRoutes:
         query = await self.authenticate(request, kind, PERMISSIONS[method])
         await self._require_writer(query)
         data = b"" if method == "DELETE" else await read_resource(request, RESOURCE_BYTES_MAX)
-        condition = request.headers.get("if-none-exist")
+        condition = header_text(request, "if-none-exist")
         if method != "POST" and identifier is None:
             condition = request.scope["query_string"].decode(errors="replace")
         match = None if method == "POST" else request.headers.get("if-match")
@@ -123,18 +125,20 @@ class WriteRoutes:
         """Refuse somebody who is not on the staff list, or is suspended. The chain does not decide writes."""
         if not query.caller.is_patient:
             await self.reads.directory.member(query.caller)
+        self.feeds.note(query.caller)
 
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.
 
         A representation is an ordinary, logged read. Client libraries expect a resource without asking for one, and
-        get back what they sent, since reading it back would log a read or a denial with every write.
+        get back what they sent, since reading it back would log a read or a denial with every write. A source gets
+        nothing but what it sent.
         """
         wanted, kind, stored = preference(request, "return"), reply.resource_type, reply.stored
         if wanted in ("minimal", "operationoutcome") or stored.identifier is None:
             return reply.outcome() if wanted == "operationoutcome" else reply.minimal()
         can_echo = stored.is_new and stored.is_as_sent and wanted != "representation"
-        if not can_echo and query.caller.scopes.cover(kind, "r"):
+        if not can_echo and not query.is_source and query.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
             with suppress(RequestError, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
                 return reply.representation(await self.reads.read_back(query, kind, stored))

@@ -49,6 +49,11 @@ class RecordQuery:
         """Whether this is a reader's own read or search, and not one on which a write depends."""
         return self.may_lease and self.may_share_lookups
 
+    @property
+    def is_source(self) -> bool:
+        """Whether the caller is a program that the hospital has declared as a source of records."""
+        return self.caller.is_service and self.caller.scopes.role_limits.is_source
+
     def ends_ms(self, for_ms: int) -> int:
         """Return when an access ends. It never outlives the token."""
         return min(self.now_ms + for_ms, int(self.caller.ends_s * 1000))

@@ -19,7 +19,6 @@ from lxml import etree
 from p2pledger.gateway.formats import exact_json
 from p2pledger.gateway.formats.exact_json import DEPTH_MAX, Number
 from p2pledger.gateway.formats.structures import RESOURCE, Element, elements_of, is_resource_type
-from p2pledger.gateway.search.definitions import values_at
 
 TAGS_MAX = 1_000_000
 """The most tags in a document. A transaction of 16 MiB has about half as many."""
@@ -54,7 +53,8 @@ def to_xml(resource: Any) -> bytes:
 
 def unconvertible_entry(bundle: Any) -> str | None:
     """Return the `Type/id` of the first record in a Bundle that XML cannot hold."""
-    for resource in values_at(bundle, ["entry", "resource"]):
+    entries = bundle.get("entry", ()) if bundle.get("resourceType") == "Bundle" else ()
+    for resource in (one["resource"] for one in entries if "resource" in one):
         try:
             to_xml(resource)
         except NotConvertible:

@@ -3,14 +3,14 @@
 A list that `where()` searches by equality is indexed once for all operations. Any other search counts against a limit.
 """
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
+from fractions import Fraction
 from typing import Any
 
 _STEPS_MIN = 500_000
-_SCANNED_IN_A_STEP = 256
-"""Finding an object in a list by its identity takes no Python code, so this many cost about one step."""
 
 
 class TooMuchWork(Exception):
@@ -21,7 +21,8 @@ class TooMuchWork(Exception):
 class _IndexedList:
     items: list[Any]
     """Held so that no other list can get its `id`."""
-    ids: list[int]
+    ranks: dict[int, int | Fraction]
+    """By its id, a number for each item that rises along the list. Unlike a position, no other change moves it."""
     written: list[Any]
     """The first items, followed by each one that was added or changed since."""
     indexes: dict[str, tuple[int, dict[Hashable, set[int]]]] = field(default_factory=dict)
@@ -45,7 +46,7 @@ class PatchWork:
         """Return whether this is a list of objects, which must from now on be changed only by `splice`."""
         if id(items) not in self._lists and isinstance(items, list) and all(isinstance(one, dict) for one in items):
             self.spend(len(items))
-            self._lists[id(items)] = _IndexedList(items, [*map(id, items)], [*items])
+            self._lists[id(items)] = _IndexedList(items, {id(one): at for at, one in enumerate(items)}, [*items])
         return id(items) in self._lists
 
     def holders(self, items: list[Any], path: str, value_of: Callable[[Any], Hashable], wanted: Hashable) -> set[int]:
@@ -59,17 +60,23 @@ class PatchWork:
 
     def places(self, items: list[Any], wanted: set[int]) -> list[int]:
         """Return the positions of those of these ids that are still in the list."""
-        ids = self._lists[id(items)].ids
-        if len(wanted) == 1:
-            self.spend(len(ids) // _SCANNED_IN_A_STEP)
-            return [ids.index(one) for one in wanted if one in ids]
-        self.spend(len(ids) // 16 if wanted else 0)
-        return [place for place, one in enumerate(ids) if one in wanted] if wanted else []
+        ranks = self._lists[id(items)].ranks
+        self.spend(len(wanted))
+        return sorted(
+            bisect_left(items, ranks[one], key=lambda item: ranks[id(item)]) for one in wanted if one in ranks
+        )
 
     def splice(self, items: list[Any], part: slice, new: list[Any]) -> None:
         """Replace a part of an indexed list."""
         known = self._lists[id(items)]
-        items[part], known.ids[part] = new, map(id, new)
+        for one in items[part]:
+            del known.ranks[id(one)]
+        del items[part]
+        for place, one in enumerate(new, part.start):
+            below = known.ranks[id(items[place - 1])] if place else -1
+            above = known.ranks[id(items[place])] if place < len(items) else below + 2
+            known.ranks[id(one)] = Fraction(below + above, 2)
+            items.insert(place, one)
         known.written += new
 
     def note_change(self, items: object, item: object) -> None:

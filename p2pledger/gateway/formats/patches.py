@@ -1,6 +1,5 @@
 """Parse a JSON Patch (RFC 6902) or a FHIRPath Patch, and apply it. What the result may be is the writer's business."""
 
-import re
 from base64 import b64decode
 from collections import Counter
 from collections.abc import Callable
@@ -15,7 +14,6 @@ from p2pledger.gateway.formats.fhirpath import BadPath
 from p2pledger.gateway.formats.media_types import JSON_PATCH, bare
 from p2pledger.gateway.formats.patch_work import PatchWork, TooMuchWork
 from p2pledger.gateway.formats.validation import flaws
-from p2pledger.gateway.search.definitions import values_at
 from p2pledger.http.errors import Fault, RequestError
 
 OPERATIONS_MAX = 1_000
@@ -57,11 +55,15 @@ class Patch:
     def reads_values(self) -> bool:
         """Whether the patch compares or copies what the record says, and so could be used to read it."""
         if self.is_json_patch:
-            return any(one in ("test", "copy", "move") for one in values_at(self.operations, ["op"]))
-        paths = (one for one in values_at(self.operations, ["part"]) if "path" in values_at(one, ["name"]))
-        return any(
-            re.search(r"\bwhere\b", str(text)) for one in paths if isinstance(one, dict) for text in one.values()
+            return any(isinstance(one, dict) and one.get("op") in ("test", "copy", "move") for one in self.operations)
+        parts = (
+            x
+            for one in self.operations
+            if isinstance(one, dict) and isinstance(one.get("part"), list)
+            for x in one["part"]
         )
+        paths = (one for one in parts if isinstance(one, dict) and one.get("name") == "path")
+        return any(isinstance(text, str) and "where" in text for one in paths for text in one.values())
 
     def applied_to(self, data: bytes, checkpoint: Callable[[], None] = lambda: None) -> bytes:
         """Return a resource after all operations. Raises RequestError, which never quotes the resource.

@@ -1,7 +1,7 @@
-"""Resolve conditional writes and conditional references to plain ones, by searching as the writer.
+"""Resolve conditional writes and conditional references to plain ones. The upstream server never gets a condition.
 
-The upstream server would also match hidden records and so reveal them, which is why it never gets a condition. Here a
-condition matches exactly what the same search would show the writer, and that search is logged like any other.
+A declared source's condition matches all records. Anybody else's matches what the same search would show them, and that
+search is logged like any other. If it misses a hidden record, the write is refused instead of making an open copy.
 """
 
 import json
@@ -18,12 +18,14 @@ import trio
 
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported
 from p2pledger.gateway.search.definitions import PARAMETERS
@@ -31,9 +33,11 @@ from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.references import addresses_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import ChartRecord
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
 from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS
 from p2pledger.gateway.writes.overlay_patients import PatientWriter
+from p2pledger.gateway.writes.own_condition import not_met, require_met, stated_by
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     MALFORMED,
@@ -42,6 +46,7 @@ from p2pledger.gateway.writes.stored import (
     meta_version,
     parse_resource,
 )
+from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.store.locks import Locks
 
@@ -63,6 +68,18 @@ _TOO_MANY = Fault(
 _TANGLED = Fault(400, "invalid", "Two entries of this transaction have the same condition, or depend on each other's.")
 _AMBIGUOUS = Fault(412, "conflict", "Several records match a condition. Use a more specific query.")
 _NO_SEARCH = Fault(403, "forbidden", "A condition needs a search scope for its type. Nothing was stored.")
+_HIDDEN_MATCH = Fault(
+    409,
+    "conflict",
+    "The condition may match a record that you may not read, so nothing was stored. If this is one of the hospital's "
+    "own systems, its operator can declare it with 'source = true'.",
+)
+_IN_ANOTHER_CHART = Fault(
+    422,
+    "invalid",
+    "Another patient's record has this identifier. Mark that record as entered-in-error, or add the patient to the "
+    "condition. Nothing was stored.",
+)
 _UNREADABLE = Fault(
     403,
     "forbidden",
@@ -123,6 +140,7 @@ class Conditions:
     records: OverlayReader
     interface: Interface
     query: RecordQuery
+    stored: UnfilteredRecords
     _targets: dict[str, str] = field(default_factory=dict)
     """The `Type/id` that stands for the temporary id of each entry whose condition has matched."""
     _entries: dict[_Condition, str] = field(default_factory=dict)
@@ -147,24 +165,18 @@ class Conditions:
                 requests[place] = one
                 if one.identifier is not None and one.full_url.startswith("urn:"):
                     self._targets[one.full_url] = f"{one.resource_type}/{one.identifier}"
-            requests = [_with_targets(one, self._targets) for one in requests]
+            requests = [with_targets(one, self._targets) for one in requests]
             waiting = [place for place in waiting if place not in ready]
         return await self.with_references(requests)
 
     async def with_references(self, requests: Sequence[WriteRequest]) -> list[WriteRequest]:
         """Return the requests with the one visible match of each conditional reference in its place."""
-        return [_with_targets(one, self._targets) for one in await self._with_references(requests, lambda _: True)]
+        return [with_targets(one, self._targets) for one in await self._with_references(requests, lambda _: True)]
 
     async def search(self, kind: str, parameters: Parameters, patient: str | None) -> Page:
         """Return the first two matches, from one chart if the parameters or `patient` name one, and log the search."""
         query = self._searching(kind)
-        search = parse(self.interface, kind, parameters, is_strict=True, patient=patient or query.caller.patient)
-        named, filters, part = search.patient, search.parameters, Slice(0, 2)
-        if kind == "Patient":  # A search that names its patient refuses an unknown one, and takes several for none.
-            named, filters = query.caller.patient, tuple(parameters)
-        elif search.identifier is not None:
-            found = await self.records.resolve_identifier(query, search.identifier)
-            named = found if found is not None and named in (None, found) else NOBODY
+        (named, filters), part = await self._chart_and_filters(kind, parameters, patient), Slice(0, 2)
         if self.interface.types[kind].source == "directory":
             page = await self.records.search_directory(query, kind, filters, part)
         elif named is not None:
@@ -174,7 +186,45 @@ class Conditions:
         await gate.release(query, LogEntry("search-type", f"{kind}?{urlencode(parameters)}", named is None), page)
         return page
 
-    async def require_readable(self, item: ExtractedResource, patient: str | None, *, is_new_patient: bool) -> None:
+    async def _chart_and_filters(
+        self, kind: str, parameters: Parameters, patient: str | None
+    ) -> tuple[str | None, Parameters]:
+        in_token = self.query.caller.patient
+        search = parse(self.interface, kind, parameters, is_strict=True, patient=patient or in_token)
+        if kind == "Patient":  # A search that names its patient refuses an unknown one, and takes several for none.
+            return in_token, tuple(parameters)
+        if search.identifier is None:
+            return search.patient, search.parameters
+        found = await self.records.resolve_identifier(self.query, search.identifier)
+        return found if found is not None and search.patient in (None, found) else NOBODY, search.parameters
+
+    async def check_create(
+        self, request: WriteRequest, item: ExtractedResource, patient: str | None, *, is_new_patient: bool
+    ) -> None:
+        """Refuse to create a record unless a retry would find it, and no hidden record is what the writer means."""
+        if not self.query.is_source:
+            await self._require_readable(item, patient, is_new_patient=is_new_patient)
+        kind, parameters = self._condition(request)
+        parameters = tuple((name, self._targets.get(value, value)) for name, value in parameters)
+        chart = None if kind == "Patient" else patient
+        named, filters = await self._chart_and_filters(kind, parameters, chart)
+        if chart and not is_new_patient and named not in (None, chart) and named not in await self.stored.charts(chart):
+            raise not_met("patient")
+        require_met(item.resource, filters)
+        names_new_record = (chart and is_new_patient) or not self._targets.keys() >= {*self._temporary_ids(request)}
+        if not self.query.is_source and not names_new_record:
+            await self._require_no_hidden_match(item, chart, filters)
+
+    async def _require_no_hidden_match(self, item: ExtractedResource, patient: str | None, filters: Parameters) -> None:
+        asked = filters if patient is None else stated_by(item.resource, filters)
+        found = await self.stored.search(item.resource_type, asked, patient)
+        if len(asked) < len(filters):
+            found = await self.stored.hidden_among(found)
+        if found:
+            self.stored.note(found[:1])
+            raise RequestError(_HIDDEN_MATCH)
+
+    async def _require_readable(self, item: ExtractedResource, patient: str | None, *, is_new_patient: bool) -> None:
         """Refuse to create a record that its condition would not find, since every retry would create another one.
 
         The records of a new patient are not checked. Their retry is, once it finds the patient.
@@ -197,13 +247,16 @@ class Conditions:
     def _searching(self, kind: str) -> RecordQuery:
         """Return the query that a search of this type by the same caller would have."""
         caller = self.query.caller
-        if kind not in self.interface.types or self.interface.types[kind].source not in ("chart", "directory"):
-            raise RequestError(BAD_REFERENCE)
+        self._require_searchable(kind)
         if not caller.scopes.cover(kind, "s"):
             raise RequestError(_NO_SEARCH)
         if caller.scopes.has_conditions:
             caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, "s"), is_listing=True))
         return replace(self.query, caller=caller, trail=self.query.trail.fork(), may_lease=True)
+
+    def _require_searchable(self, kind: str) -> None:
+        if kind not in self.interface.types or self.interface.types[kind].source not in ("chart", "directory"):
+            raise RequestError(BAD_REFERENCE)
 
     def _count_searches(self, count: int) -> None:
         self._searches += count
@@ -261,6 +314,12 @@ class Conditions:
         return replace(request, identifier=identifier, data=data)
 
     async def _only_match(self, condition: _Condition, patient: str | None) -> ExtractedResource | None:
+        if self.query.is_source:
+            found = await self._matches_for_source(*condition, patient)
+            self.stored.note(found[:2])
+            if len(found) > 1:
+                raise RequestError(_AMBIGUOUS)
+            return next(iter(found), None)
         if patient in self._new_patients:
             return None
         page = await self.search(*condition, patient)
@@ -269,6 +328,30 @@ class Conditions:
         if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
             raise RequestError(NO_UPSTREAM)
         return next(iter(page.items), None)
+
+    async def _matches_for_source(
+        self, kind: str, parameters: Parameters, patient: str | None
+    ) -> list[ExtractedResource]:
+        self._require_searchable(kind)
+        named, filters = await self._chart_and_filters(kind, parameters, patient)
+        is_empty = named is not None and (patient in self._new_patients or named == NOBODY or not is_fhir_id(named))
+        found = [] if is_empty else await self.stored.search(kind, filters, named)
+        is_unique = any(name == "identifier" and re.fullmatch(r".+\|.+", value) for name, value in filters)
+        if not found and named is not None and is_unique and len(filters) == len(parameters):
+            await self._require_in_no_chart(kind, filters)
+        return found
+
+    async def _require_in_no_chart(self, kind: str, filters: Parameters) -> None:
+        """Refuse a correction of whose result this is, which would leave the result in the wrong chart too."""
+        try:
+            found = await self.stored.search(kind, filters, None)
+        except RequestError as failure:
+            if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):  # This server searches only within a chart.
+                return
+            raise
+        if found := [one for one in found if one.resource.get("status") != "entered-in-error"]:
+            self.stored.note(found[:1])
+            raise RequestError(_IN_ANOTHER_CHART)
 
     def _condition(self, request: WriteRequest) -> _Condition:
         return _condition_of(request, self.records.upstream.bases)
@@ -299,7 +382,7 @@ class Conditions:
         self._count_searches(len(distinct))
         found = dict(zip(distinct, await for_each(distinct, self._target), strict=True))
         return [
-            _with_targets(request, {address: found[search] for address, search in own.items()})
+            with_targets(request, {address: found[search] for address, search in own.items()})
             for request, own in zip(requests, searches, strict=True)
         ]
 
@@ -325,6 +408,22 @@ class Conditions:
         if found is None:
             raise RequestError(BAD_REFERENCE)
         return name_of(found)
+
+
+def without_repeats(sent: Sequence[WriteRequest], bases: Sequence[str]) -> tuple[list[WriteRequest], list[int]]:
+    """Keep the first of a transaction's equal conditional creates. Also return where each entry is among those kept."""
+    kept, renamed, first, places = [*sent], dict[str, str](), dict[object, int](), [*range(len(sent))]
+    for place, one in sorted(enumerate(sent), key=lambda pair: pair[1].resource_type != "Patient"):
+        if one.method == "POST" and one.condition is not None:
+            resource = parse_resource(with_targets(one, renamed).data, one.resource_type).resource
+            about = None if one.resource_type == "Patient" else subjects_of(resource).names
+            places[place] = at = first.setdefault((_condition_of(one, bases), about), place)
+            if at != place and one.full_url.startswith("urn:"):
+                if not kept[at].full_url.startswith("urn:"):
+                    kept[at] = replace(kept[at], full_url=one.full_url)
+                renamed[one.full_url] = kept[at].full_url
+    order = {at: number for number, at in enumerate(sorted({*places}))}
+    return [with_targets(kept[at], renamed) for at in order], [order[at] for at in places]
 
 
 def _may_be_new_patient(request: WriteRequest) -> bool:
@@ -354,7 +453,7 @@ def _relative(address: str, bases: Sequence[str]) -> str:
     return next((address.removeprefix(f"{one}/") for one in bases if address.startswith(f"{one}/")), address)
 
 
-def _with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequest:
+def with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequest:
     """Return a request in whose record the references with these addresses have the new ones."""
     if not targets or request.method not in ("POST", "PUT"):
         return request

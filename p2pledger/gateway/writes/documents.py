@@ -33,6 +33,23 @@ NOT_IN_A_BINARY = Fault(
 NEEDS_DOCUMENT = Fault(
     422, "invalid", "A vault takes a Binary only in a transaction with the DocumentReference that points to it."
 )
+OTHER_PERSON = Fault(
+    422,
+    "invalid",
+    "XDSPatientIdDoesNotMatch: a document gives another identifier or date of birth than the patient under whom it is "
+    "filed. Correct the subject or the document. Nothing was stored.",
+)
+DUPLICATE_DOCUMENT = Fault(
+    422,
+    "conflict",
+    "XDSDuplicateUniqueIdInRegistry: the chart has a document with this masterIdentifier already. Nothing was stored.",
+)
+OTHER_CONTENT = Fault(
+    422,
+    "conflict",
+    "XDSNonIdenticalHash: the patient has a document with this masterIdentifier and other content. Give a new version "
+    "an identifier of its own. Nothing was stored.",
+)
 _DECODER = msgspec.json.Decoder(_Json, float_hook=msgspec.Raw)
 _SIGNS = (b'"Binary"', b'"submissionset"', b'"document"')
 """A transaction without any of these has no documents, and need not be parsed here."""

@@ -1,14 +1,12 @@
 """Keep an update from removing labels that its writer did not mean to remove."""
 
-from collections.abc import Iterable, Sequence
-from typing import Any
-
-from p2pledger.fhir.sensitivity import explicit_marks, marks
-from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.fhir.kept_protection import keep_labels
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED, meta_version
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.errors import InvalidInput
 
 _SUBSET = Fault(
     422,
@@ -25,37 +23,22 @@ def next_version(earlier: ExtractedResource, sent: ExtractedResource) -> Extract
     R4 asks servers to keep such labels, but not all do. So only a body that is an edited copy of the stored version, as
     its `meta.versionId` shows, can remove one. With `If-Match`, the body may be a copy of any other version.
     """
-    if _is_subset(sent) and not _is_subset(earlier):
-        raise RequestError(_SUBSET)
+    if not _is_subset(earlier):
+        require_whole(sent)
     if meta_version(sent) is not None and meta_version(sent) == meta_version(earlier):
         return sent
-    stored, resource = earlier.resource, editable(sent)
-    _keep(resource, ["meta", "security"], values_at(stored, ["meta", "security"]))
-    _keep(resource, ["meta", "tag"], filter(marks, values_at(stored, ["meta", "tag"])))
-    _keep(resource, ["securityLabel"], (x for x in values_at(stored, ["securityLabel"]) if marks({"securityLabel": x})))
-    if _strictness(stored) > _strictness(resource):
-        resource["confidentiality"] = stored["confidentiality"]
-    # Any other label is on a part of the record, such as a contained resource, which the new version may not have.
-    present = explicit_marks(resource)
-    parts = {name: value for name, value in stored.items() if name != "confidentiality"}
-    _keep(resource, ["meta", "security"], (one for key, one in explicit_marks(parts).items() if key not in present))
+    resource = editable(sent)
+    try:
+        keep_labels(earlier.resource, resource)
+    except InvalidInput as error:
+        raise RequestError(MALFORMED) from error
     return sent if resource == editable(sent) else edited(resource)
 
 
-def _keep(resource: dict[str, Any], path: Sequence[str], labels: Iterable[Any]) -> None:
-    """Add the labels that the list at `path` lacks. Raises MALFORMED."""
-    present = [*values_at(resource, path)]
-    if missing := [one for one in labels if one not in present]:
-        parent = resource.setdefault("meta", {}) if path[0] == "meta" else resource
-        if not isinstance(parent, dict):
-            raise RequestError(MALFORMED)
-        parent[path[-1]] = present + missing
-
-
-def _strictness(resource: Resource) -> int:
-    """Rank a Composition's `confidentiality`: normal, restricted or unknown, and very restricted."""
-    code = resource.get("confidentiality", "N")
-    return 2 if code == "V" else len(marks({"confidentiality": code}))
+def require_whole(sent: ExtractedResource) -> None:
+    """Refuse an update with a record that was read with `_elements` or `_summary`."""
+    if _is_subset(sent):
+        raise RequestError(_SUBSET)
 
 
 def _is_subset(item: ExtractedResource) -> bool:

@@ -5,12 +5,13 @@ from dataclasses import replace
 
 import trio
 
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import NO_SCOPE, TOO_SLOW
-from p2pledger.gateway.formats.patches import Patch
+from p2pledger.gateway.formats.patches import Patch, require_no_new_flaws
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.writes.changed_record import read_changed
 from p2pledger.gateway.writes.stored import (
@@ -38,15 +39,24 @@ async def patched(
     page = await read_changed(records, query, (kind, request.identifier), request.match)
     released = await gate.release(query, LogEntry("read"), page)
     (record,) = released.matches
-    if not query.caller.scopes.permit("u", record.item.resource):
+    return record, await as_update(query, request, patch, record.item)
+
+
+async def as_update(query: RecordQuery, request: WriteRequest, patch: Patch, item: ExtractedResource) -> WriteRequest:
+    """Return the update that a patch makes of exactly this version. Raises RequestError."""
+    if not query.caller.scopes.permit("u", item.resource):
         raise RequestError(NO_SCOPE)
-    version = meta_version(record.item)
+    version = meta_version(item)
     if version is None or is_outdated(version, request.match, None):
         raise RequestError(VERSION_CONFLICT)
-    data = await _applied(patch, record.item.data)
-    if len(data) > RESOURCE_BYTES_MAX or parse_resource(data, kind).resource.get("id") != request.identifier:
+    data = await _applied(patch, item.data)
+    if (
+        len(data) > RESOURCE_BYTES_MAX
+        or parse_resource(data, item.resource_type).resource.get("id") != request.identifier
+    ):
         raise RequestError(_BAD_RESULT)
-    return record, replace(request, method="PUT", data=data, match=f'W/"{version}"')
+    await trio.to_thread.run_sync(require_no_new_flaws, item.data, data)
+    return replace(request, method="PUT", data=data, match=f'W/"{version}"')
 
 
 async def _applied(patch: Patch, data: bytes) -> bytes:

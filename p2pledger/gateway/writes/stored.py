@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, Protocol, TypeAlias
 
+from p2pledger.fhir.inheritance import sources
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_METHOD
@@ -19,6 +20,9 @@ RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 ETAG = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
 BAD_REFERENCE = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
+ONLY_A_NUMBER = Fault(
+    422, "invalid", "The record names its patient only by an identifier. Add a reference to her Patient resource."
+)
 VERSION_CONFLICT = Fault(
     412, "conflict", "The record may have changed. Read it again, and send its version in If-Match."
 )
@@ -115,3 +119,13 @@ def meta_version(item: ExtractedResource) -> str | None:
     meta = item.resource.get("meta")
     version = meta.get("versionId") if isinstance(meta, dict) else None
     return version if isinstance(version, str) else None
+
+
+def checked_sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
+    """Return a record's `sources`. Its `encounter` names a visit even if it states no type."""
+    visit = item.resource.get("encounter")
+    if not isinstance(visit, dict) or "type" in visit or "identifier" not in visit:
+        return sources(item)
+    typed = {**item.resource, "encounter": visit | {"type": "Encounter"}}
+    with_type = {name for _, name in sources(ExtractedResource(0, item.data, typed))}
+    return frozenset(one for one in sources(item) if one[1] in with_type)

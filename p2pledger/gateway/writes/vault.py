@@ -16,6 +16,7 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.fhir.inheritance import identifiers_of, sources
+from p2pledger.fhir.kept_protection import is_same_content
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.disclosure.grants import versioned
@@ -31,29 +32,39 @@ from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_ids import without_chart_in_links
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.authorship import as_written_by_patient
-from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, copied_numbers, replaced_documents
-from p2pledger.gateway.writes.next_version import next_version
+from p2pledger.gateway.writes.documents import (
+    DUPLICATE_DOCUMENT,
+    NEEDS_DOCUMENT,
+    OTHER_PERSON,
+    copied_numbers,
+    replaced_documents,
+)
+from p2pledger.gateway.writes.next_version import next_version, require_whole
 from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     ETAG,
     MALFORMED,
+    ONLY_A_NUMBER,
     VERSION_CONFLICT,
     Stored,
     WriteRequest,
+    checked_sources,
     is_outdated,
     meta_version,
     parse_resource,
 )
 from p2pledger.gateway.writes.transaction_entries import write_request
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.json_text import read_members
+from p2pledger.vault.custodian_wire import ABOUT_ANOTHER_PERSON, SUBMITTED_BEFORE
 
 _TEMPORARY = re.compile(rb'"(urn:uuid:[0-9A-Za-z-]{1,64})"')
 T = TypeVar("T")
@@ -69,6 +80,8 @@ _NO_CONDITIONS = Fault(
 _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
+_OLD_CUSTODIAN = Fault(405, "not-supported", "A source cannot update records until the vault service is upgraded.")
+_FILTERED_SCOPE = Fault(403, "forbidden", "To update a record in a vault, a source needs a scope without a filter.")
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _OTHER_PATIENT = Fault(400, "invalid", "The record is about another patient than the one whose chart is being changed.")
 _STORED_FILE = Fault(405, "not-supported", "This document was stored as a file. Change it with 'record document'.")
@@ -125,8 +138,10 @@ class _Update(NamedTuple):
 
     item: ExtractedResource
     patient: str
-    earlier: Readable
-    has_kept_labels: bool
+    earlier: Readable | str
+    """The version that it replaces. A source gives only its versionId, which is empty for whichever is the latest."""
+    has_kept_labels: bool = False
+    is_repeat: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,8 +178,8 @@ class VaultWriter:
         return replace(stored, is_as_sent=request.method == "PUT")
 
     async def _check_update(self, query: RecordQuery, request: WriteRequest) -> _Update:
-        """Check an update or a patch. The caller must have read the record's latest version."""
-        if request.method == "PATCH":
+        """Check an update or a patch. Anybody but a source must have read the record's latest version."""
+        if is_patch := request.method == "PATCH":
             query = await self._in_chart_of_version(query, request)
             _, request = await patched(self.records, query, request)
         identifier, match = str(request.identifier), request.match
@@ -175,6 +190,8 @@ class VaultWriter:
         patient = self._owner(query, "u", item)
         if query.chart not in (None, patient) and await self.records.chart_meant(query, *name) != patient:
             raise RequestError(_OTHER_PATIENT)
+        if query.is_source:
+            return _correction(query, item, patient, match)
         held = await self.records.find_records(query, patient, [name])
         if not held:
             raise RequestError(NOT_FOUND)
@@ -189,9 +206,11 @@ class VaultWriter:
         ((earlier, before),) = meant
         if before.place == STORED_FILE:
             raise RequestError(_STORED_FILE)
-        await self._require_visible(query, patient, sources(item) - sources(before))
+        await self._require_visible(query, patient, checked_sources(item) - sources(before))
         new = next_version(before, item)
-        return _Update(new, patient, earlier, new is not item)
+        return _Update(
+            new, patient, earlier, new is not item, is_patch and is_same_content(before.resource, new.resource)
+        )
 
     async def _in_chart_of_version(self, query: RecordQuery, request: WriteRequest) -> RecordQuery:
         """Name the chart that has the version in `If-Match`, unless the request names one itself."""
@@ -202,19 +221,29 @@ class VaultWriter:
         return replace(query, chart=chart)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
-        item, patient, earlier, has_kept_labels = update
-        pid = earlier.ticket.pid
+        item, patient, earlier, has_kept_labels, _ = update
+        pid = await self.directory.pid(patient) if isinstance(earlier, str) else earlier.ticket.pid
+        if pid is None or not query.is_about(patient):
+            raise RequestError(NOT_FOUND)
         change = Change(pid, "update", name_of(item))
         async with query.trail.writing([change]):
-            try:
-                taken = await self.directory.custodian.revise(item.data, (patient, pid), earlier.record.ref)
-            except Rejected as error:
-                raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
-            change.name = versioned(change.name, version_id(taken.ref))
+            version = version_id(await self._store_version(update, pid))
+            change.name = versioned(change.name, version)
         self.records.locator.note_ids(query, patient, [name_of(item)])
-        return Stored(
-            item.resource["id"], f'W/"{version_id(taken.ref)}"', has_kept_labels=has_kept_labels, chart=patient
-        )
+        return Stored(item.resource["id"], f'W/"{version}"', has_kept_labels=has_kept_labels, chart=patient)
+
+    async def _store_version(self, update: _Update, pid: bytes) -> RecordRef:
+        custodian, earlier, patient = self.directory.custodian, update.earlier, (update.patient, pid)
+        try:
+            if isinstance(earlier, str):
+                return (await custodian.correct(update.item.data, patient, earlier)).ref
+            if update.is_repeat:
+                return earlier.record.ref
+            return (await custodian.revise(update.item.data, patient, earlier.record.ref)).ref
+        except Rejected as error:
+            if isinstance(earlier, str) and error.code in (Code.E_NOT_FOUND, Code.E_FORMAT):
+                raise RequestError(NOT_FOUND if error.code is Code.E_NOT_FOUND else _OLD_CUSTODIAN) from error
+            raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
@@ -285,7 +314,7 @@ class VaultWriter:
         owners = [self._owner(query, "c", one) for one in records]
         for item, owner in zip(items, owners, strict=True):
             copied = copied_numbers(item, query.caller.scopes)
-            named[owner] |= {one for one in sources(item) if one[1] not in own and one[1] not in copied}
+            named[owner] |= {one for one in checked_sources(item) if one[1] not in own and one[1] not in copied}
         for patient, referred in named.items():
             await self._require_visible(query, patient, referred)
         pids = dict(patients)
@@ -315,7 +344,7 @@ class VaultWriter:
             patient = self._owner(query, "c", item)
             pid = await self.directory.pid(patient)
             if pid is None or not query.is_about(patient):
-                raise RequestError(DENIED)
+                raise RequestError(ONLY_A_NUMBER if "|" in patient else DENIED)
             found[patient] = pid
         return sorted(found.items())
 
@@ -327,7 +356,7 @@ class VaultWriter:
         A record is as sensitive as what it refers to, so its writer could otherwise learn about hidden records.
         """
         wanted = {*named}
-        if not wanted or query.caller.is_patient:
+        if not wanted or query.caller.is_patient or query.is_source:
             return
         if len(wanted) > _REFERENCES_MAX or any("|" in name for _, name in wanted):  # Identifiers are encrypted.
             raise RequestError(BAD_REFERENCE)
@@ -351,6 +380,17 @@ class VaultWriter:
         return next(iter(owners))
 
 
+def _correction(query: RecordQuery, item: ExtractedResource, patient: str, match: str | None) -> _Update:
+    """Check a source's update as far as that is possible without the stored record."""
+    require_whole(item)
+    if all(one.conditions for one in query.caller.scopes.granted if one.covers(item.resource_type, "u")):
+        raise RequestError(_FILTERED_SCOPE)
+    tag = (match or (f'"{meta_version(item)}"' if meta_version(item) else "*")).strip()
+    if (version := ETAG.fullmatch(tag)) is None and tag != "*":
+        raise RequestError(VERSION_CONFLICT)
+    return _Update(item, patient, "" if version is None else version[1])
+
+
 def _read(kind: type[T], data: bytes) -> T:
     try:
         return read_members(kind, data, "a resource")
@@ -360,6 +400,9 @@ def _read(kind: type[T], data: bytes) -> T:
 
 def _client_error(error: Rejected) -> Exception:
     """Convert a rejection into an error without its text, which may mention other records."""
+    for detail, fault in ((ABOUT_ANOTHER_PERSON, OTHER_PERSON), (SUBMITTED_BEFORE, DUPLICATE_DOCUMENT)):
+        if error.detail.endswith(detail):
+            return RequestError(fault)
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
         return RequestError(_REFUSED)
     return error

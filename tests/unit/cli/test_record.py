@@ -7,6 +7,7 @@ import pytest
 
 from p2pledger.cli.identities.wallet import PATIENT_CARD
 from tests.cda import cda
+from tests.mhd import provide
 from tests.unit.cli.town import NAMES, Town, run, said
 
 INGEST = ("record", "ingest", "--without-release")
@@ -118,17 +119,19 @@ def test_a_chart_that_was_about_somebody_else_is_told(town, batch):
 def test_a_cda_document_is_checked_against_the_patient_of_the_chart(town, monkeypatch):
     given = ("--patient", town.enrol("letters.wallet", "patient"), "--without-release", *town.as_organisation())
 
-    def ingest(text, expect=0):
-        return run("record", "ingest", town.file("letter.xml", text), *given, expect=expect, input="n\n")
+    def ingest(text, *flags, expect=0):
+        return run("record", "ingest", town.file("letter.xml", text), *flags, *given, expect=expect, input="n\n")
 
     hers, his = cda().decode(), cda().decode().replace("12345", "777").replace("A7", "B8")
     assert "cannot check that letter.xml is about" in ingest(hers).stderr
-    assert "letter.xml has another identifier in the system urn:oid:2.999.7 than" in ingest(his).stderr
+    assert "letter.xml has another identifier in the system urn:oid:2.999.7 than" in ingest(his, "--yes").stderr
     patient = {"resourceType": "Patient", "id": "ann", "identifier": [{"system": "urn:oid:2.999.9", "value": "A7"}]}
     ingest(json.dumps(patient))
     assert "warning" not in ingest(hers + "\n").stderr
     stated = ("record", "document", town.file("other.xml", his + "\n"), "--date", "2022", "--label", "N", *given)
-    assert "other.xml has another identifier in the system urn:oid:2.999.9 than" in run(*stated).stderr
+    assert "other.xml has another identifier in the system urn:oid:2.999.9 than" in run(*stated, "--yes").stderr
+    for text in (his + " ", json.dumps(provide(his.encode()))):
+        assert "add --yes" in said(ingest(text, expect=2))
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
     assert "nothing was ingested" in said(ingest(his + "\n\n", expect=2))
 

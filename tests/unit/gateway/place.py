@@ -285,6 +285,7 @@ def _settings(
             "services": {
                 "payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]},
                 "lab": {"purposes": ["TREAT"]},
+                "feed": {"purposes": ["TREAT"], "source": True},
             },
             "subscriptions": [f"http://127.0.0.1:{told_at}"],
         },

@@ -90,7 +90,7 @@ async def test_a_source_that_cannot_read_may_copy_order_numbers_whose_labels_the
     place.staff("dr-weber,physician,", "lab,clerk,")
     place.consent("ann")
     for number, status in (("1", 404), ("2", 200)):
-        bundle = provide(cda(), context={"related": [{"identifier": order_number(number)}]})
+        bundle = provide(cda(), name=number, context={"related": [{"identifier": order_number(number)}]})
         assert (await post(place, "", bundle)).status_code == 422
         _, letter, file = locations(await post(place, "", bundle, "lab", "system/*.c"))
         assert [(await place.get(one)).status_code for one in (letter, file)] == [status] * 2

@@ -73,7 +73,7 @@ async def test_a_patch_is_checked_and_stored_like_an_update(place):
 
 async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
     virus = numbered("Observation", "7", id="virus", **HIDDEN)
-    place.patient("ann", virus)
+    place.patient("ann")
     place.consent("ann")
     result, path, statuses = numbered("Observation", "7", **ANN), "Observation?identifier=7", []
 
@@ -83,7 +83,9 @@ async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(put)
         nursery.start_soon(put)
-    assert (sorted(statuses), stored(place, "Observation/virus")) == ([200, 201], virus | ANN)
+    place.behind.put(virus | ANN)
+    await put()
+    assert (sorted(statuses), stored(place, "Observation/virus")) == ([200, 200, 201], virus | ANN)
     assert (await send(place, "PUT", path, result | {"id": "other"})).status_code == 400
     assert (await send(place, "PUT", "Observation?identifier=8", result | HIV)).status_code == 403
     for query in ("", "identifier=", "identifier=7&_count=1", "identifier=7&encounter.status=finished", "colour=red"):
@@ -130,7 +132,7 @@ async def test_a_repeated_transaction_with_conditions_stores_nothing_twice(tmp_p
         assert [name for _, name in second[:3]] == names[:3]
         assert [stored(place, made)[name] for name in ("subject", "encounter")] == [to(patient), to(encounter)]
         assert (await place.get(second[3][1])).json()["target"] == [to(made)]
-        sent["entry"].append(sent["entry"][1])
+        sent["entry"].append(sent["entry"][2])
         assert (await send(place, "POST", "", sent)).status_code == 400
 
 
@@ -231,7 +233,7 @@ async def test_an_update_loses_no_label_by_accident(place):
     for path in ("Observation/virus", "Observation?identifier=7"):
         assert (await send(place, "PUT", path, from_a_feed)).status_code == 200
         assert stored(place, "Observation/virus")["meta"]["security"] == HIV["meta"]["security"]
-    for match in ('W/"3"', "*"):
+    for match in ('W/"2"', "*"):  # The conditional update was a repeat, and made no version.
         assert (await send(place, "PUT", "Observation/virus", from_a_feed | FIRST, **{"If-Match": match})).is_success
         assert stored(place, "Observation/virus")["meta"]["security"] == HIV["meta"]["security"]
     part = (await place.get("Observation/virus?_elements=subject")).json()

@@ -6,7 +6,7 @@ import pytest
 
 from p2pledger.demo.r4_server import sample
 from p2pledger.gateway.formats import exact_json, fhir_xml
-from p2pledger.gateway.formats.fhir_xml import NotConvertible, to_json, to_xml
+from p2pledger.gateway.formats.fhir_xml import NotConvertible, to_json, to_xml, unconvertible_entry
 from p2pledger.gateway.formats.media_types import negotiate
 
 XML = (
@@ -131,3 +131,14 @@ def test_a_narrative_may_have_the_entities_of_html_and_no_namespace():
 )
 def test_the_media_type_is_the_one_that_the_client_prefers(accepted, chosen):
     assert negotiate(accepted) == chosen
+
+
+def test_an_empty_group_counts_as_absent():
+    sent = b'<Patient xmlns="http://hl7.org/fhir"><meta/><name/><name><text value="A"/></name></Patient>'
+    assert to_json(sent) == b'{"resourceType":"Patient","name":[{"text":"A"}]}'
+
+
+def test_the_record_that_xml_cannot_hold_is_named():
+    results = ({"resourceType": "Observation", "id": name, "valueString": text} for name, text in ("1a", "2\x0b"))
+    bundle = {"resourceType": "Bundle", "entry": [{"resource": one} for one in results]}
+    assert unconvertible_entry(bundle) == "Observation/2"

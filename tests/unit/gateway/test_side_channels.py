@@ -86,8 +86,8 @@ async def test_a_conditional_create_reveals_no_hidden_record(place: Place) -> No
     place.consent("ann")
 
     async def status(name: str, **more: Any) -> int:
-        body = {**observation(name, **more), **ANN}
-        return (await send(place, "POST", "Observation", body, **{"If-None-Exist": "identifier=7"})).status_code
+        body = {**observation(name, identifier=[{"value": name}], **more), **ANN}
+        return (await send(place, "POST", "Observation", body, **{"If-None-Exist": f"identifier={name}"})).status_code
 
     assert [await status(name) for name in ("virus", "unused")] == [201, 201]
     targets = ("Observation/bens", "Observation/virus", "Observation/none")

@@ -74,7 +74,7 @@ async def test_a_source_that_cannot_read_may_copy_order_numbers_whose_labels_the
         place.hospital.staff("dr-weber,physician,,", "scanner,clerk,,")
         await place.take(finding("test", identifier=[order_number("1")], **HIV))
         for number, labels in (("1", ("HIV", "r")), ("2", ("N",))):
-            bundle = provide(cda(), context={"related": [{"identifier": order_number(number)}]})
+            bundle = provide(cda(), name=number, context={"related": [{"identifier": order_number(number)}]})
             assert (await send(place, bundle)).status_code == 422
             file = locations(await place.ask("POST", "", bundle, "scanner", "system/*.c"))[2]
             assert stored_files(place)[file.removeprefix("Binary/")][2] == labels

@@ -12,6 +12,7 @@ import trio
 from prometheus_client import CollectorRegistry
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
@@ -57,7 +58,7 @@ from tests.unit.health.world import BERG, PID
 SYSTEM = "urn:berg:patients"
 ANN = ("ann", PID)
 _AUDIENCE = "https://fhir.berg.example/r4"
-_SERVICES = {"scanner": RoleLimitsSection(purposes=("TREAT",))}
+_SERVICES = {"scanner": RoleLimitsSection(purposes=("TREAT",)), "feed": RoleLimitsSection(source=True)}
 
 
 @dataclass
@@ -135,6 +136,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             consents=ConsentHandler(directory),
             started="2026-01-01T00:00:00Z",
             now_s=now_s,
+            role_limits=RoleLimitTable({"feed": _SERVICES["feed"]}),
             details=details,
             extra_routes=[operations, ExportHandler(exports, VAULT, urls)],
         )

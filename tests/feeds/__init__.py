@@ -1,0 +1,1 @@
+"""A generated day of messages from the admission system and the laboratory."""
