@@ -82,7 +82,7 @@ class Queue:
         """Append batches with one commit, and return for each whether it was accepted."""
         items = [(number, *self._sealed(item)) for number, batch in enumerate(batches) for item in batch.items]
         needs = [(number, self._key(group)) for number, batch in enumerate(batches) for group in batch.open_groups]
-        append = self._append_in_one_statement if self._store.is_shared else self._append_step_by_step
+        append = self._append_step_by_step if self._store.location.server is None else self._append_in_one_statement
         with self._access.begin_one_statement() as connection:
             refused = append(connection, items, needs)
         return [number not in refused for number in range(len(batches))]

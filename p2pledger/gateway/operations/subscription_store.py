@@ -52,12 +52,12 @@ class Subscription(msgspec.Struct, frozen=True):
     next_ms: int = 0
     """The earliest time for the next attempt."""
     is_over: bool = False
-    holder: tuple[str, str] | None = None
+    holder: tuple[str, str] | msgspec.UnsetType | None = msgspec.UNSET
     """As in `Bearer`. Release 0.4.0 stored none, but nobody could be renamed then."""
 
     @property
     def owner(self) -> tuple[str, str]:
-        return self.holder or (self.issuer, self.subject)
+        return self.holder if isinstance(self.holder, tuple) else (self.issuer, self.subject)
 
     def belongs_to_caller(self, query: RecordQuery) -> bool:
         """Return whether the caller is the subscriber, and has a token that covers this patient."""
