@@ -646,6 +646,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "gateway.routes.read": ("gateway.api.routes",),
     "gateway.routes.resources": ("gateway.api.responses.resources",),
     "gateway.routes.search": ("gateway.operations.search",),
+    "gateway.search.ranking": ("fhir.search.ranking",),
     "gateway.routes.subscription": ("gateway.api.subscription",),
     "gateway.routes.subscription_sender": ("gateway.operations.subscription_sender",),
     "gateway.routes.subscription_store": ("gateway.operations.subscription_store",),

@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 from p2pledger.fhir.directory_types import DIRECTORY
 
-TABLES = Path(__file__).parents[1] / "p2pledger" / "gateway" / "search"
+TABLES = Path(__file__).parents[1] / "p2pledger" / "fhir" / "search"
 ALSO_SERVED = {"Device", "Task", *DIRECTORY}
 """The types that the gateway serves although they are not in the Patient compartment."""
 SEARCHABLE = {

@@ -204,7 +204,13 @@ class LimitsSection(_Section, frozen=True):
     requests_of_one: Annotated[int, Meta(ge=1, le=10_000)] = 8
     """Requests in progress at one time from a single caller. Further ones wait their turn, for up to `request_s`."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
-    """The most records that the upstream server may return for one search."""
+    """The most records that the gateway takes from the upstream server at once. A longer search of one patient is
+    [read in parts](../guides/gateway-search.md#long-charts), without a total. A longer list across patients is refused.
+    """
+    counted_records: Annotated[int, Meta(ge=1, le=100_000)] = 100_000
+    """A search of one patient has no total if it finds more visible records of one type than this, or than `records`.
+    Each record that is counted must be fetched and labelled, so 200 makes long charts open faster.
+    """
     patients: Annotated[int, Meta(ge=1, le=100_000)] = 1_000
     """The most patients whose records one search may find. The consents of each are checked for its first page."""
     listed_records: Annotated[int, Meta(ge=1, le=100_000)] = 499

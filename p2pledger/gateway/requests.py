@@ -21,7 +21,7 @@ _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _OPAQUE = frozenset({"_filter", "_text", "_content", "_query"})
 """Parameters of which the gateway cannot tell which records they look at."""
 _HARMLESS = frozenset({"_format", "_pretty", "_total", "_totalMethod", "_"})
-"""Parameters that do not affect the results. The total is always accurate; fhirpy asks for that with `_totalMethod`.
+"""Parameters that do not affect the results. A total is always accurate; fhirpy asks for that with `_totalMethod`.
 
 jQuery adds `_` to bypass caches.
 """

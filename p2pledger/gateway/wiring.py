@@ -344,9 +344,8 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         if config.subscriptions:
             interface = interface.with_subscriptions()
             extra_routes.append(SubscriptionHandler(Subscriptions(sender, setup.urls)))
-        reads = Reads(
-            interface, directory, chart, setup.urls, Cursors(staff_keys.cursor_key()), writes, PageOrders(parts.hints)
-        )
+        cursors, orders = Cursors(staff_keys.cursor_key()), PageOrders(parts.hints)
+        reads = Reads(interface, directory, chart, setup.urls, cursors, writes, orders, config.limits.counted_records)
         extra_routes.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
         fhir = FhirApi(
             reads=reads,

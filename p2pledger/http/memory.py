@@ -69,6 +69,12 @@ def reserve(size: int) -> None:
     budget.held += size
 
 
+def require_room(size: int) -> None:
+    """Raise as `reserve` does, for bytes that are held only until the next step."""
+    with separate_account():
+        reserve(size)
+
+
 @dataclass(frozen=True, slots=True)
 class MemoryLimit:
     """ASGI middleware that gives each request an account in the budget, and drains its body before responding."""

@@ -65,6 +65,8 @@ class Page:
     """Whether several sources were searched, so that the reader needs each record's Provenance."""
     spans_charts: bool = False
     """Whether the search names no patient, so that it covers charts for which the reader has no grant."""
+    is_cut: bool = False
+    """Whether further visible results follow those in `order`, so that `total` is too low."""
 
     @property
     def items(self) -> list[ExtractedResource]:
@@ -195,7 +197,7 @@ async def release(
     is_limited = page.spans_charts or any(grant.may_leave_out_sensitive for grant in trail.grants)
     may_lack = is_limited and not query.caller.is_patient and query.named_purpose != "BTG"
     await trail.shown(entry, records)
-    total = page.total if page.may_tell_total else None
+    total = page.total if page.may_tell_total and not page.is_cut else None
     return Released(page.records, tuple(included), total, page.warnings, is_journalled, may_lack, document, _KEY)
 
 

@@ -38,7 +38,7 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     included: tuple[bytes, ...] = ()
     """Short hashes of the directory records that earlier pages have included."""
     warnings: tuple[str, ...] = ()
-    """The first page's warnings, if later pages repeat them because they do not look at every source or patient."""
+    """The first page's warnings, which later pages repeat because they look only at their own records."""
     joins: tuple[tuple[str, str], ...] = ()
     """The parameters that look at other records."""
     has_total: bool = True
@@ -47,6 +47,10 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     """Whether the request names no single patient."""
     must_be_whole: bool = False
     """Whether the client has asked for strict handling, and so prefers a refusal to a warning."""
+    enough: int | None = None
+    """How many results of one type are counted for the total."""
+    is_cut: bool = False
+    """Whether the remembered order has only the first results."""
 
     @property
     def self_parameters(self) -> tuple[tuple[str, str], ...]:

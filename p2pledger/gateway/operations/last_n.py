@@ -5,11 +5,9 @@ The upstream server is never asked for this operation: a hidden result would tak
 
 import re
 from collections.abc import Sequence
-from math import inf
 
+from p2pledger.fhir.search.latest import codes_of, time_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
-from p2pledger.gateway.search.definitions import PARAMETERS, values_at
-from p2pledger.gateway.search.matching import sort_values
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.http.errors import Fault, RequestError
 
@@ -40,7 +38,7 @@ def latest(records: Sequence[GrantedRecord], most: int) -> list[GrantedRecord]:
 
 def _by_code(records: Sequence[GrantedRecord]) -> list[list[GrantedRecord]]:
     """Group the records that share a coding, directly or through others, in the order of their codes."""
-    parents, codes = dict[str, str](), [_codes(one) for one in records]
+    parents, codes = dict[str, str](), [codes_of(one.item.resource) or (f"unknown {one.key}",) for one in records]
 
     def root(code: str) -> str:
         while parents.setdefault(code, code) != code:
@@ -57,13 +55,5 @@ def _by_code(records: Sequence[GrantedRecord]) -> list[list[GrantedRecord]]:
     return [groups[code] for code in sorted(groups)]
 
 
-def _codes(record: GrantedRecord) -> list[str]:
-    """Return a record's codings, or else its text. Without either, it is like no other record."""
-    resource = record.item.resource
-    codings = (one for one in values_at(resource, ["code", "coding"]) if isinstance(one, dict) and "code" in one)
-    coded = [f"code {one.get('system', '')}|{one['code']}" for one in codings]
-    return coded or [f"text {one}" for one in values_at(resource, ["code", "text"])] or [f"unknown {record.key}"]
-
-
 def _time(record: GrantedRecord) -> float:
-    return float(max(sort_values(PARAMETERS["Observation"]["date"], record.item.resource), default=-inf))
+    return time_of(record.item.resource)

@@ -15,6 +15,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from p2pledger.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
@@ -31,7 +32,6 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES, Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported, valid_id
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.directory import DirectoryRecords
 from p2pledger.gateway.upstream.charts import ChartRecord, patient_records

@@ -20,7 +20,7 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.page_orders import PageOrders
-from p2pledger.gateway.search.paging import WHOLE, Parameters
+from p2pledger.gateway.search.paging import COUNTED_MAX, WHOLE, Parameters
 from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid, ledger_basis
 from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
@@ -42,6 +42,8 @@ class Reads:
     writes: RecordWriter | None = None
     """The writer of the same records, which knows what the interface supports now. None for another member."""
     orders: PageOrders = field(default_factory=PageOrders)
+    counted_max: int = COUNTED_MAX
+    """How many results of one type are counted for a total, unless the client chooses."""
 
     async def offered(self) -> Interface:
         """Return the part of the interface that works at the moment."""
@@ -63,7 +65,9 @@ class Reads:
     async def pages(self, query: RecordQuery) -> SearchPages:
         """Return the builder of paged results for one request."""
         interface = await self.offered()
-        return SearchPages(interface, self.directory, self.records, self.urls, self.cursors, self.orders, query)
+        return SearchPages(
+            interface, self.directory, self.records, self.urls, self.cursors, self.orders, query, self.counted_max
+        )
 
     async def summary(self, query: RecordQuery, patient: str, organisation: str) -> ReleasedSummary:
         """Collect an International Patient Summary, whose author is the organisation with this name."""

@@ -30,7 +30,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PAGE_LINK_S, PageOrders, fingerprint
-from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
+from p2pledger.gateway.search.paging import COUNTED_MAX, PAGE, PAGE_MAX, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
@@ -44,6 +44,8 @@ from p2pledger.vault.details_wire import Action
 
 _INCLUDED_MAX = 100
 """How many directory records a page link remembers, so that `$everything` does not repeat them."""
+_LISTED_AT_ONCE = 1_000
+"""How many further results are listed when a reader pages past the known part of a long search."""
 _CHANGED = Fault(410, "conflict", "The results have changed since the first page. Start the search again.")
 _UNKNOWN_TYPE = Fault(
     400, "not-supported", "_type names a type that is not served as part of a chart. See GET metadata."
@@ -93,6 +95,7 @@ class SearchPages(Value, frozen=True):
     cursors: Cursors
     orders: PageOrders
     query: RecordQuery
+    counted_max: int = COUNTED_MAX
 
     async def search(
         self, resource_type: str, given: Parameters, *, is_strict: bool, must_be_whole: bool = False
@@ -124,7 +127,7 @@ class SearchPages(Value, frozen=True):
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
-        first = replace(first, is_list=search.is_list)
+        first = replace(first, is_list=search.is_list, enough=self._enough(given))
         return first, bool(search.ignored)
 
     async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
@@ -150,7 +153,9 @@ class SearchPages(Value, frozen=True):
         first = self._first(("Patient", patient, "$everything"), types, patient, since + filters, count_in(given))
         shared += tuple(one for one in EQUIPMENT if directory and one in types)
         first = replace(first, subset=subset_in(given), directory=shared, start=offset_in(given))
-        return await self._page(replace(first, warnings=(_ALL_DATES,) if care_dates else ()))
+        return await self._page(
+            replace(first, enough=self._enough(given), warnings=(_ALL_DATES,) if care_dates else ())
+        )
 
     async def encounter(self, identifier: str, given: Parameters) -> ReleasedPage:
         """Return the first page of everything that belongs to an encounter, as far as the reader may see it."""
@@ -200,6 +205,11 @@ class SearchPages(Value, frozen=True):
             return re.sub(rf"{re.escape(self.urls.base)}/(?=[A-Z][A-Za-z]+/[\w.-]+(,|$))", "", value)
         return value.replace(f"{self.urls.base}/", "") if is_reference else value
 
+    def _enough(self, given: Parameters) -> int:
+        """Return how many results to count. The client's choice comes before the hospital's."""
+        choices = {"none": min(PAGE_MAX, self.counted_max), "accurate": COUNTED_MAX}
+        return choices.get(dict(given).get("_total", ""), self.counted_max)
+
     def _covered(self, types: Sequence[str]) -> tuple[str, ...]:
         return tuple(one for one in types if self.query.caller.scopes.cover(one, "s"))
 
@@ -211,19 +221,8 @@ class SearchPages(Value, frozen=True):
 
     async def _page(self, cursor: PageCursor) -> ReleasedPage:
         is_first = not cursor.order
-        order = None if is_first else await self.orders.get(cursor.order)
-        page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
-        has_more = cursor.count > 0 and cursor.start + cursor.count < max(page.total, len(page.order))
-        page = page.with_warnings(cursor.warnings)
-        if order is not None:
-            page = replace_field(page, may_tell_total=cursor.has_total)
-        else:
-            key = fingerprint(page.order, page.total)
-            if cursor.order not in (b"", key):
-                raise RequestError(_CHANGED)
-            self.orders.keep(key, page.order if has_more else ())
-            repeated = _for_later_pages(page) or cursor.warnings
-            cursor = replace(cursor, order=key, warnings=repeated, has_total=page.may_tell_total)
+        page, cursor = await self._listed_page(cursor)
+        has_more = _has_more(cursor, page)
         page = page if cursor.count else replace_field(page, records=())
         included = await self._included(cursor, page.records, is_first=is_first)
         new = [one for one in included.found.values() if _name_hash(one.item) not in cursor.included]
@@ -247,6 +246,36 @@ class SearchPages(Value, frozen=True):
             previous_url=self._previous_url(cursor),
         )
 
+    async def _listed_page(self, cursor: PageCursor) -> tuple[Page, PageCursor]:
+        """Return a page's results, and its cursor with what later pages must know about their order."""
+        order = await self._orders_for(cursor).get(cursor.order) if cursor.order else None
+        if order is not None:
+            if cursor.is_cut and cursor.start + cursor.count > len(order):
+                order, cursor = await self._extended(order, cursor)
+            page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
+            return replace_field(page.with_warnings(cursor.warnings), may_tell_total=cursor.has_total), cursor
+        part = Slice(cursor.start, cursor.count, enough=cursor.enough) if cursor.count else Slice(cursor.start)
+        page = (await self._results(cursor, part)).with_warnings(cursor.warnings)
+        key = fingerprint(page.order, page.total)
+        if cursor.order not in (b"", key):
+            raise RequestError(_CHANGED)
+        has_total, warnings = page.may_tell_total and not page.is_cut, _for_later_pages(page)
+        cursor = replace(cursor, order=key, warnings=warnings, has_total=has_total, is_cut=page.is_cut)
+        self._orders_for(cursor).keep(key, page.order if _has_more(cursor, page) else ())
+        return page, cursor
+
+    async def _extended(self, order: Sequence[str], cursor: PageCursor) -> tuple[Sequence[str], PageCursor]:
+        """List further results of a long search. Of those, only the first is decided, and it is on the coming page."""
+        step = max(cursor.count, min(len(order), _LISTED_AT_ONCE))
+        further = await self._results(cursor, Slice(0, 1, enough=step, listed=frozenset(order)))
+        order, warnings = (*order, *further.order), _for_later_pages(further.with_warnings(cursor.warnings))
+        cursor = replace(cursor, order=fingerprint(order, len(order)), warnings=warnings, is_cut=further.is_cut)
+        self._orders_for(cursor).keep(cursor.order, order)
+        return order, cursor
+
+    def _orders_for(self, cursor: PageCursor) -> PageOrders:
+        return self.orders.cut if cursor.is_cut else self.orders
+
     def _previous_url(self, cursor: PageCursor) -> str | None:
         """Return the link to the page before. The pages of `$everything` depend on earlier ones, and have none."""
         if not 0 < cursor.count <= cursor.start or cursor.path[-1] == "$everything":
@@ -264,7 +293,8 @@ class SearchPages(Value, frozen=True):
             return await around_encounter(included, cursor.path[1], named, part)
         if cursor.path[-1] == LAST_N and cursor.patient is not None:
             *filters, (_, most) = cursor.parameters
-            found = await self.records.search(self.query, cursor.types, cursor.patient, filters, WHOLE)
+            candidates = Slice(latest=int(most))
+            found = await self.records.search(self.query, cursor.types, cursor.patient, filters, candidates)
             chosen = gate.select_granted(self.query, latest(found.records, int(most)), part)
             return replace_field(chosen, warnings=found.warnings, is_merged=found.is_merged)
         if cursor.joins:
@@ -325,6 +355,10 @@ class SearchPages(Value, frozen=True):
         return included
 
 
+def _has_more(cursor: PageCursor, page: Page) -> bool:
+    return cursor.is_cut or 0 < cursor.count < max(page.total, len(page.order)) - cursor.start
+
+
 def _action(cursor: PageCursor) -> Action:
     if cursor.path[-1] == "_history":
         return "history-instance"
@@ -353,6 +387,4 @@ def _name_hash(item: ExtractedResource) -> bytes:
 
 
 def _for_later_pages(page: Page) -> tuple[str, ...]:
-    if not page.is_merged and not page.spans_charts:
-        return ()
     return page.warnings if sum(map(len, page.warnings)) <= _WARNINGS_MAX else (_SEE_FIRST_PAGE,)

@@ -11,6 +11,7 @@ from p2pledger.client.times import instant
 from p2pledger.fhir.clinical.codes import CODES, LOINC, SNOMED
 from p2pledger.fhir.clinical.elements import text
 from p2pledger.fhir.dates import DAY_MS
+from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -30,7 +31,6 @@ from p2pledger.gateway.operations.summary_sections import (
 )
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
-from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
@@ -152,10 +152,10 @@ class SummaryRecords:
             return _Found()
         with _in_spare_time():
             try:
-                page = await self._search([resource_type], filters, Slice(0, count_max))
+                page = await self._search([resource_type], filters, Slice(0, count_max, enough=PAGE_MAX))
             except RequestError as failure:
                 return _Found((), [] if failure.fault.status == 404 else [_FAILED])  # 404: the server has no such type.
-            cut = [f"Only {count_max} records were considered."] if page.total > count_max else []
+            cut = [f"Only {count_max} records were considered."] if page.is_cut or page.total > count_max else []
             return _Found(page.records, [*page.warnings, *cut])
         return _Found((), [_FAILED])
 

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 
 from p2pledger.fhir.clinical.elements import objects, text
 from p2pledger.fhir.clinical.results import other_subject, result_facts
+from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.search.paging import PAGE_MAX, Parameters, Slice
-from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import any_of
 from p2pledger.http.errors import RequestError
 
@@ -39,7 +39,7 @@ class ResultScan:
         """Search until the latest value of every test is among the records found. Raises RequestError."""
         if await self._is_accepted(()):
             return
-        # Some servers demand a category, and none lists a chart of any size.
+        # Some servers demand a category.
         for category in _CATEGORIES:
             if not await self._is_accepted([("category", category)]):
                 await self._is_accepted([("category", category), ("date", f"ge{self.recent}")])
@@ -52,7 +52,7 @@ class ResultScan:
             start = sum(_tokens(one).isdisjoint(excluded) for one in seen.values())
             parameters = [*filters, *(("code:not", one) for one in excluded)]
             try:
-                page = await self.search(parameters, Slice(start, PAGE_MAX, ranking=Ranking()))
+                page = await self.search(parameters, Slice(start, PAGE_MAX, ranking=Ranking(), enough=PAGE_MAX))
             except RequestError as failure:
                 if failure.fault.status != 400:
                     raise
@@ -63,7 +63,7 @@ class ResultScan:
             seen |= {one.key: one for one in page.records}
             self.found |= seen
             self.warnings += page.warnings
-            if start + PAGE_MAX >= page.total:
+            if start + PAGE_MAX >= page.total and not page.is_cut:
                 self.is_complete = True
                 break
             excluded = _frequent(seen.values()) if may_exclude else []

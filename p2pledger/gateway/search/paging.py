@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias, TypeVar
 
+from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.search.ranking import Ranking
 
 T = TypeVar("T")
 R = TypeVar("R", bound="Result")
@@ -13,6 +13,8 @@ Parameters: TypeAlias = Sequence[tuple[str, str]]
 """The names and values of search parameters."""
 PAGE, PAGE_MAX = 50, 200
 """The default and the largest number of results on one page."""
+COUNTED_MAX = 100_000
+"""The most results that a search can ask to have counted. A source may have a lower limit."""
 
 
 class Result(Protocol):
@@ -37,6 +39,12 @@ class Slice:
     """The keys of all results when the first page was served, if this is a later page and they are still known."""
     ranking: Ranking | None = None
     """In a merged chart, the order that all sources use. A source records the ranks of its results in it."""
+    enough: int | None = None
+    """If more results of one type than this are visible, a source may list only the first ones (`Page.is_cut`)."""
+    listed: frozenset[str] = frozenset()
+    """The keys that a source has listed before it cut its results. It now lists those that follow."""
+    latest: int | None = None
+    """For `$lastn`: a source may leave out an observation if so many later ones with the same codes are visible."""
 
     @property
     def keys(self) -> Sequence[str]:

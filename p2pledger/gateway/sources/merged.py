@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 import trio
 
 from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
+from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
@@ -24,7 +25,6 @@ from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
-from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import addresses_in, name_of, referred_to, target_of
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
@@ -134,12 +134,21 @@ class MergedReader:
 
     async def _first_page(self, search: ChartSearch, ranking: Ranking, part: Slice) -> Page:
         """Rank all sources' results, and return a page. Any source could fill the page, so each sends that many."""
-        count = None if part.count is None else part.start + part.count
-        parts = [(one, Slice(0, count, ranking=replace(ranking, ranks={}))) for one in (self.own, *self.others)]
+        top = replace(part, start=0, count=None if part.count is None else part.start + part.count)
+        parts = [
+            (one, replace(top, ranking=replace(ranking, ranks={}), listed=frozenset(one.own_names([*part.listed]))))
+            for one in (self.own, *self.others)
+        ]
         answers = await _ask_all(search, parts)
         _require_access(answers)
-        ranks = {key: rank for one in answers for key, rank in one.ranks.items()}
-        return self._page(search, answers, ranking.merged([*ranks], ranks.__getitem__), part)
+        ranks = {key: rank for one in answers for key, rank in one.ranks.items() if key not in part.listed}
+        order = ranking.merged([*ranks], ranks.__getitem__)
+        # Past the last result that a source has listed, its further ones would be out of order.
+        ends = [order.index(one.page.order[-1]) + 1 for one in answers if one.page is not None and one.page.is_cut]
+        if ends or part.listed:
+            order = order[: min(ends, default=None)]
+            part = replace(part, order=order)
+        return replace(self._page(search, answers, order, part), is_cut=bool(ends))
 
     async def _later_page(self, search: ChartSearch, ranking: Ranking, part: Slice) -> Page:
         named = [(one, one.own_names(part.keys)) for one in (self.own, *self.others)]

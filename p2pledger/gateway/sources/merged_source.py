@@ -8,6 +8,7 @@ from hashlib import sha256
 import structlog
 import trio
 
+from p2pledger.fhir.search.ranking import Rank
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import is_refusal
 from p2pledger.gateway.disclosure.gate import Page
@@ -17,7 +18,6 @@ from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.errors import INTERNAL_ERROR, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.gateway.search.ranking import Rank
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL

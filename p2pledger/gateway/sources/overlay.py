@@ -31,6 +31,7 @@ from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResul
 from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
+from p2pledger.gateway.sources.page_fetch import PageFetch
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
 from p2pledger.gateway.upstream.charts import (
@@ -39,12 +40,12 @@ from p2pledger.gateway.upstream.charts import (
     in_search_order,
     place,
     read_if_exists,
-    search_chart,
 )
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.http.errors import RequestError
+from p2pledger.http.memory import separate_account
 
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
@@ -257,40 +258,71 @@ class OverlayReader:
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
             others, warnings = (), [MERGED_NOT_COVERED]
 
-        found = dict[str, Sequence[ChartRecord]]()
-
-        async def find(owner: str) -> Sequence[ExtractedResource]:
-            result = await search_chart(self.upstream, resource_types, owner, parameters, fetched)
-            found[owner] = (await place(self.upstream, result.items)).in_charts
-            eligible = await self._matcher.eligible(query, requester, [x for x in found[owner] if x.patient == owner])
-            warnings.extend((*result.warnings, *eligible.warnings))
-            return eligible.items
-
+        fetch = PageFetch(
+            self.upstream, self.locator.hints, resource_types, (patient, *others), parameters, part, fetched
+        )
         if requester is None:
-            grant = await self._own_grant(patient)
-            if not query.is_about(patient):
-                await self._refuse_unknown(query)
-            items, shared = await find(patient), {id(one.item) for one in found[patient] if one.is_shared}
-            own = grant.for_records([one for one in items if id(one) not in shared], patient)
-            warnings += self._withheld(((one, [patient]) for one in items if id(one) in shared), parameters)
-            return self._remember_targets(query, gate.select_granted(query, own, part, [grant])).with_warnings(warnings)
-        charts = {patient: await self._search_and_predict(query, requester, patient, resource_types[0], find)}
-        for other in others:
-            if await self.is_open(query, other, resource_types[0]):
-                charts[other] = await self._search_and_predict(query, requester, other, resource_types[0], find)
-        listings = [await self._matcher.in_chart(query, owner, one, found[owner]) for owner, one in charts.items()]
-        matches = [*{one.key: one for listing in listings for one in listing.matches}.values()]
-        asked, results = (*resource_types, *parameters), tuple(one.key for one in matches)
-        if await self.authoriser.has_new_links(query, requester, patient, asked, results):
+            return self._remember_targets(query, await self._search_own(query, fetch)).with_warnings(warnings)
+        charts, listing = await self._list(query, requester, fetch)
+        while await fetch.widen(listing.matches, listing.withheld):
+            with separate_account():  # The lookups of one round are not needed in the next.
+                charts, listing = await self._list(query, requester, fetch)
+        matches, asked = listing.matches, (*resource_types, *parameters)
+        if await self.authoriser.has_new_links(query, requester, patient, asked, tuple(one.key for one in matches)):
             return await self.search(query, resource_types, patient, parameters, part, fetched)
         if len(charts) > 1:
             matches, unsorted = in_search_order(matches, resource_types, parameters)
-            warnings += unsorted
-        warnings += (text for one in charts.values() for text in one.warnings)
-        warnings += (text for one in listings for text in one.warnings)
-        warnings += self._withheld(((x.item, x.patients) for one in listings for x in one.withheld), parameters)
-        page = await gate.select(query, part.ranked(matches), part, partial(self._open_charts, query, charts))
-        return self._remember_targets(query, page).with_warnings(warnings)
+            fetch.warnings += unsorted
+        listed = fetch.cut(part.ranked(matches))
+        withheld = self._withheld(((x.item, x.patients) for x in fetch.before_cut(listing.withheld)), parameters)
+        page = await gate.select(query, listed, part, partial(self._open_charts, query, charts))
+        return self._remember_targets(query, fetch.finish(page.with_warnings(warnings))).with_warnings(withheld)
+
+    async def _find(
+        self, query: RecordQuery, requester: Requester | None, fetch: PageFetch, owner: str
+    ) -> tuple[Sequence[ChartRecord], Sequence[ExtractedResource]]:
+        """Return what a search has fetched of one chart, and those of its records that the consents could allow."""
+        records = (await place(self.upstream, await fetch.records_of(owner))).in_charts
+        eligible = await self._matcher.eligible(query, requester, [one for one in records if one.patient == owner])
+        fetch.warnings += eligible.warnings
+        return records, eligible.items
+
+    async def _search_own(self, query: RecordQuery, fetch: PageFetch) -> Page:
+        """Search a patient's chart with her own token, which opens no record that she shares with others."""
+        (patient,) = fetch.owners
+        grant = await self._own_grant(patient)
+        if not query.is_about(patient):
+            await self._refuse_unknown(query)
+        while True:
+            records, items = await self._find(query, None, fetch, patient)
+            shared = {id(one.item) for one in records if one.is_shared}
+            own = grant.for_records([one for one in items if id(one) not in shared], patient)
+            withheld = [ChartRecord(one, patient) for one in items if id(one) in shared]
+            if not await fetch.widen(own, withheld):
+                break
+        page = fetch.finish(gate.select_granted(query, fetch.cut(fetch.part.ranked(own)), fetch.part, [grant]))
+        mentioned = ((one.item, [patient]) for one in fetch.before_cut(withheld))
+        return page.with_warnings(self._withheld(mentioned, fetch.parameters))
+
+    async def _list(
+        self, query: RecordQuery, requester: Requester, fetch: PageFetch
+    ) -> tuple[dict[str, Prediction], Listing]:
+        """Predict for each open chart what the reader may see of the records that a search has fetched so far."""
+        (patient, *others), kind, found = fetch.owners, fetch.types[0], dict[str, Sequence[ChartRecord]]()
+
+        async def find(owner: str) -> Sequence[ExtractedResource]:
+            found[owner], eligible = await self._find(query, requester, fetch, owner)
+            return eligible
+
+        charts = {patient: await self._search_and_predict(query, requester, patient, kind, find)}
+        for other in others:
+            if await self.is_open(query, other, kind):
+                charts[other] = await self._search_and_predict(query, requester, other, kind, find)
+        listings = [await self._matcher.in_chart(query, owner, one, found[owner]) for owner, one in charts.items()]
+        fetch.warnings += (text for one in charts.values() for text in one.warnings)
+        fetch.warnings += (text for one in listings for text in one.warnings)
+        matches = {one.key: one for listing in listings for one in listing.matches}
+        return charts, Listing([*matches.values()], [one for listing in listings for one in listing.withheld])
 
     def _withheld(
         self, withheld: Iterable[tuple[ExtractedResource, Collection[str]]], parameters: Parameters

@@ -16,6 +16,7 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.identity import is_globally_unique
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.meta import with_meta
+from p2pledger.fhir.search.ranking import Rank, clinical_rank, date_text
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal
@@ -30,7 +31,6 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Slice
-from p2pledger.gateway.search.ranking import Rank, clinical_rank, date_text
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
 from p2pledger.gateway.sources.locator import Locator

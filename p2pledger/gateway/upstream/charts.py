@@ -79,7 +79,7 @@ async def search_chart(
     fetched: UpstreamResult | None = None,
 ) -> UpstreamResult:
     """Search for a patient's records. Raise WRONG_PATIENT if the server returns another's."""
-    if tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters):
+    if is_by_target(resource_types, parameters):
         # R4's `patient` parameter would find only those that have the Patient itself among their targets.
         # If the reader has named a patient as well, that stands for each of the patient's merged identities in turn.
         own = [(name, patient if name == "patient" else value) for name, value in parameters]
@@ -93,6 +93,11 @@ async def search_chart(
     # A Consent about privacy would tell the reader what is hidden.
     items = [item for item in found.items if item.resource_type != "Consent" or is_directive(item.resource)]
     return replace(found, items=items)
+
+
+def is_by_target(resource_types: Sequence[str], parameters: Parameters) -> bool:
+    """Return whether this is a search for the Provenance of certain records, which is not sent with a patient."""
+    return tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters)
 
 
 async def search_type(upstream: Upstream, resource_type: str, parameters: Parameters) -> UpstreamResult:

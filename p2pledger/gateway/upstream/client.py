@@ -244,6 +244,13 @@ class Upstream:
         seen = self._seen_categories.union(categories)
         return self if seen == self._seen_categories else replace(self, _seen_categories=seen)
 
+    def limited(self, records_max: int) -> "Upstream":
+        """Return a client that takes so many records from one search, and asks for no larger pages than that needs."""
+        if records_max == self.records_max >= self.traits.page_size:
+            return self
+        traits = replace(self.traits, page_size=min(self.traits.page_size, records_max + 1))
+        return replace(self, records_max=records_max, traits=traits)
+
     def noting(self, withheld_types: set[str]) -> "Upstream":
         """Return a client that adds a type to this set when a search for it meets a standing notice."""
         return replace(self, _withheld_types=withheld_types)
@@ -300,8 +307,7 @@ class Upstream:
         try:
             await self._collect(structs.replace(first, search=own), pages, 0)
         except RequestError as failure:
-            is_refused = isinstance(failure.__cause__, RequestError) and failure.__cause__.fault is SEARCH_REFUSED
-            if not is_refused or "_sort" not in dict(parameters):
+            if not is_later_page_refused(failure) or "_sort" not in dict(parameters):
                 raise
             return await self._sorted_here(path, parameters, failure)
         if not further:
@@ -446,15 +452,29 @@ class Upstream:
             _log.warning("upstream_may_withhold_records", type=resource_type)
 
     async def records_of(
-        self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
+        self,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]] = (),
+        too_long: set[str] | None = None,
     ) -> UpstreamResult:
         """Return a patient's records for a reader, in the order of their types.
 
         In a search of several types, a type that the server refuses to search yields a warning instead of an error.
+        If `too_long` is given, a type with too many records is added to it and left out.
         """
+
+        async def find(name: str) -> UpstreamResult:
+            try:
+                return await self.find((name,), [patient_filter(name, patient), *for_type(name, parameters)])
+            except TooManyRecords:
+                if too_long is None:
+                    raise
+                too_long.add(name)
+                return UpstreamResult([])
+
         if len(resource_types) == 1:
-            (name,) = resource_types
-            return await self.find(resource_types, [patient_filter(name, patient), *for_type(name, parameters)])
+            return await find(resource_types[0])
         found, failures = dict[str, UpstreamResult](), list[RequestError]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
         with suppress(RequestError):  # Without a CapabilityStatement, try every type.
@@ -464,7 +484,7 @@ class Upstream:
         async def of_type(name: str) -> None:
             async with limit:
                 try:
-                    found[name] = await self.find((name,), [patient_filter(name, patient), *for_type(name, parameters)])
+                    found[name] = await find(name)
                 except RequestError as failure:
                     if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
@@ -532,6 +552,11 @@ class Upstream:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
         headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache", **CONSISTENT}
         return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+
+
+def is_later_page_refused(failure: RequestError) -> bool:
+    """Return whether `next_page` has failed in the way that a server's limit on offsets makes it fail."""
+    return isinstance(failure.__cause__, RequestError) and failure.__cause__.fault is SEARCH_REFUSED
 
 
 def upstream_fault(status: int, headers: Mapping[str, str]) -> Fault:

@@ -11,9 +11,9 @@ from typing import TypeAlias, TypeVar
 
 from p2pledger.fhir.clinical_dates import clinical_date
 from p2pledger.fhir.dates import instants
+from p2pledger.fhir.search.definitions import PARAMETERS, SearchParameter
+from p2pledger.fhir.search.matching import can_evaluate, sort_values
 from p2pledger.fhir.spans import Resource
-from p2pledger.gateway.search.definitions import PARAMETERS, SearchParameter
-from p2pledger.gateway.search.matching import can_evaluate, sort_values
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
