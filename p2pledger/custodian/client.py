@@ -118,6 +118,16 @@ from p2pledger.vault.judge_wire import (
     ListedReader,
 )
 from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.vault.search_wire import (
+    AskOwnKeys,
+    FetchWithKeys,
+    FilterRecords,
+    KeysReply,
+    MatchesReply,
+    OwnKeysReply,
+    SearchReply,
+    SearchRequest,
+)
 from p2pledger.vault.staff_wire import (
     DescribeStaff,
     GetStaffRevision,
@@ -134,7 +144,7 @@ _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
-R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply)
+R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply | SearchReply)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -162,8 +172,11 @@ class RequestableRecords:
     def only(self, is_wanted: Callable[[AllowedRecord], bool]) -> "RequestableRecords | None":
         """Return only the wanted records, or None if there are none."""
         kept = [place for place, one in enumerate(self.records) if is_wanted(one)]
-        index = replace(self.index, entries=tuple(self.index.entries[place] for place in kept))
-        return replace(self, index=index, records=tuple(self.records[place] for place in kept)) if kept else None
+        return self.at(kept) if kept else None
+
+    def at(self, places: Sequence[int]) -> "RequestableRecords":
+        """Return the records at these positions."""
+        return replace(self, index=self.index.at(places), records=tuple(self.records[place] for place in places))
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,6 +287,19 @@ class CustodianClient:
         reply = await self._ask_if_supported(question, SharedIdsReply, reader.signing)
         return None if reply is None else reply.names
 
+    async def matches(self, reader: PersonKeys, question: FilterRecords) -> MatchesReply | None:
+        """Return which records of an access match a search, or None if the service is too old to tell."""
+        return await self._ask_if_supported(question, MatchesReply, reader.signing)
+
+    async def gives_keys(self) -> bool:
+        """Return whether the service gives its own gateways the keys of records."""
+        reply = await self._ask_if_supported(AskOwnKeys(), OwnKeysReply)
+        return reply is not None and reply.is_on
+
+    async def with_keys(self, reader: PersonKeys, question: FetchWithKeys) -> KeysReply:
+        """Return records with their keys."""
+        return await self.links.ask(self.address, question, KeysReply, reader.signing)
+
     async def versions(
         self, reader: PersonKeys, pid: bytes, purpose: Purpose, record: RecordRef, colleague: AccountKey | None = None
     ) -> tuple[list[RequestableRecords], tuple[RecordRef, ...]]:
@@ -341,7 +367,7 @@ class CustodianClient:
 
     async def _ask_if_supported(
         self,
-        question: EnrolmentRequest | ListChanged | JudgeRequest | StaffRequest | FindSharedIds,
+        question: EnrolmentRequest | ListChanged | JudgeRequest | StaffRequest | FindSharedIds | SearchRequest,
         kind: type[R],
         reader: SigningKey | None = None,
     ) -> R | None:
@@ -580,6 +606,8 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
+    if isinstance(request, SearchRequest):
+        return 4
     if isinstance(request, JudgeRequest):
         return 3
     if isinstance(request, FindSharedIds):

@@ -88,11 +88,13 @@ from p2pledger.vault.wire import (
     FetchRecords,
     PutObject,
     Question,
+    RecordsReply,
     StandInTerms,
 )
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
 _BOOK_EVERY_S = 0.5
+_FORGET_EVERY_S = 60.0
 ALARMS_MAX = 256
 _OTHER_FILES = 128
 """File descriptors reserved for unauthenticated connections, outgoing connections and record files."""
@@ -293,6 +295,7 @@ class VaultProcess:
             settings.shared_systems,
         )
         self._records = partial(RecordService, vault, replicas, alarm=self._note)
+        self._dispatcher.fetch_for_keys = self._fetch if settings.own_keys else None
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._survey = partial(survey, tables, custodian, vault)
@@ -340,6 +343,7 @@ class VaultProcess:
             nursery.start_soon(self._restores.run)
             nursery.start_soon(self._raise_alarms)
             service.every("erasures", ERASE_EVERY_S, self._eraser.work)
+            service.every("searched records", _FORGET_EVERY_S, self._dispatcher.filters.elements.forget_old)
             service.every("members", MEMBERS_EVERY_S, self._follow_members)
             service.every("address book", _BOOK_EVERY_S, self._follow_address_book)
             nursery.start_soon(self._upkeep.run)
@@ -421,6 +425,9 @@ class VaultProcess:
             return await self._dispatcher.answer(caller, question)
         if not isinstance(question, FetchRecords):
             raise Rejected(Code.E_ROLE, f"{type(question).__name__} is only for custodians, using their node key")
+        return await self._fetch(caller, question)
+
+    async def _fetch(self, caller: Caller, question: FetchRecords) -> RecordsReply:
         async with self._gathering:
             records = self._records(self._dispatcher.restricted(self._node.judge, caller))
             reply = await records.fetch(caller.key, question)

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import to_builtins
 
 from p2pledger.custodian.account_key import current_account
-from p2pledger.node.config import AUTO_ERASE, Address, Config
+from p2pledger.node.config import AUTO_ERASE, OWN_KEYS, Address, Config
 from p2pledger.node.home.home import Home, Layout, write_new
 from p2pledger.node.settings_editor import toml_text
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
@@ -82,6 +82,8 @@ def _write(home: Home, layout: Layout, nodes: Sequence[Address]) -> None:
             shutil.copymode(path, copy)
     if home.config.vault.auto_erase:
         write_new(layout.root / AUTO_ERASE, b"", 0o600)
+    if home.config.vault.own_keys:
+        write_new(layout.root / OWN_KEYS, b"", 0o600)
     write_new(layout.config, (_HEADER + toml_text(_settings(home, nodes))).encode(), 0o600)
 
 
@@ -96,7 +98,7 @@ def _settings(home: Home, nodes: Sequence[Address]) -> dict[str, dict[str, Any]]
     """Return the settings of the services that differ from their defaults."""
     own, defaults = to_builtins(home.config), to_builtins(Config())
     own["vault"] |= {"own_node": ", ".join(map(str, nodes)), "nodes": own["vault"]["nodes"] or _published_nodes(home)}
-    del own["vault"]["auto_erase"]  # It has a file of its own.
+    del own["vault"]["auto_erase"], own["vault"]["own_keys"]  # Each has a file of its own.
     found = dict[str, dict[str, Any]]()
     for section, key in (*_FURTHER, *((name, each) for name in _SECTIONS for each in own[name])):
         if own[section][key] != defaults[section].get(key):

@@ -407,6 +407,11 @@ def open_record(sealed: bytes, ref: RecordRef, manifest: Manifest, reader: BoxKe
     return _open(sealed, _record_context(ref, manifest.pid, manifest.custodian), reader, _OBJECT_BYTES_MAX)
 
 
+def key_of_record(sealed: bytes, reader: BoxKey) -> bytes:
+    """Return the content key of an encrypted record, which decrypts nothing else. Raises InvalidInput."""
+    return _key_in(decode(_Sealed, sealed, _OBJECT_BYTES_MAX), reader)
+
+
 def open_with_key(sealed: bytes, ref: RecordRef, pid: bytes, custodian: bytes, key: bytes) -> bytes:
     """Decrypt a record with the content key from its capsule. Raises InvalidInput like `open_record`."""
     return _decrypted(decode(_Sealed, sealed, _OBJECT_BYTES_MAX), _record_context(ref, pid, custodian), key)

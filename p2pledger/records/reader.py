@@ -499,6 +499,14 @@ def _reason(error: Exception) -> str:
     return f"refuses, {error}" if isinstance(error, Rejected) else f"no answer: {error}"
 
 
+def open_with_keys(
+    ticket: Ticket, wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord], keys: Sequence[bytes]
+) -> list[OpenedRecord]:
+    """Decrypt and verify records whose keys have come from their custodian. Raises RecordMismatch or InvalidInput."""
+    _check_answer(wanted, sealed)
+    return _decrypted(_Job(ticket, sealed, lambda _: None), keys)
+
+
 def _decrypted(job: _Job, content_keys: Sequence[bytes]) -> list[OpenedRecord]:
     ticket = job.ticket
     return [

@@ -22,6 +22,7 @@ from p2pledger.records.manifest import (
     ManifestEntry,
     SealedRecord,
     key_of_manifest,
+    key_of_record,
     open_manifest,
     open_record,
 )
@@ -187,6 +188,10 @@ class Vault:
     def manifest_key(self, batch_id: bytes) -> bytes:
         """Return the key that decrypts a manifest but no record. Raises Rejected(E_NOT_FOUND) or InvalidInput."""
         return key_of_manifest(self.sealed_manifest(batch_id), batch_id, self._reader)
+
+    def record_key(self, record: SealedRecord) -> bytes:
+        """Return the key that decrypts one record. Raises InvalidInput."""
+        return key_of_record(record.object, self._reader)
 
     def open_record(self, ref: RecordRef, root: bytes | None = None) -> bytes:
         """Decrypt a record and check its commitment. Pass the batch's `root` from the chain to verify that too.

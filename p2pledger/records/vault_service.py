@@ -34,8 +34,8 @@ Gather = Callable[[Sequence[RecordRef]], Awaitable[Sequence[SealedRecord]]]
 Alarm = Callable[[RecordRef, CorruptObject], None]
 """A callback for a corrupt object in our own store. It is called from a worker thread, once per request."""
 
-REPLY_BYTES_MAX = MEMBER_FRAME_BYTES_MAX - 4096
-"""The size limit for the records in one reply. The largest possible record fits."""
+REPLY_BYTES_MAX = MEMBER_FRAME_BYTES_MAX - 16_384
+"""The size limit for the records in one reply, which leaves room for their keys. The largest possible record fits."""
 _FINAL_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6)
 """The delays between retries while the custodian's node has not seen the access yet."""
 

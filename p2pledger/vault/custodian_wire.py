@@ -33,6 +33,7 @@ from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeRe
 from p2pledger.vault.proxy_wire import ProxyReply, ProxyRequest, WitnessRequest
 from p2pledger.vault.rights_wire import CorrectionsReply, RightsRequest
 from p2pledger.vault.rules_wire import RulesAnswer, RulesRequest
+from p2pledger.vault.search_wire import SearchReply, SearchRequest
 from p2pledger.vault.staff_wire import StaffReply, StaffRequest
 from p2pledger.vault.summary_wire import (
     CosignersReply,
@@ -472,7 +473,13 @@ GatewayOrPatientRequest: TypeAlias = (
     | PrivacyRequest
 )
 CustodianRequest: TypeAlias = (
-    GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest | RightsRequest | FindSharedIds
+    GatewayOrPatientRequest
+    | ProxyRequest
+    | WitnessRequest
+    | WalletCopyRequest
+    | RightsRequest
+    | FindSharedIds
+    | SearchRequest
 )
 
 
@@ -740,6 +747,7 @@ CustodianReply: TypeAlias = (
     | ChangedReply
     | VersionsReply
     | SharedIdsReply
+    | SearchReply
     | ReaderReply
     | AccessReply
     | IdentifierReply

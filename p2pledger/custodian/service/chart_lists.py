@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeAlias
+from functools import cache
+from typing import NamedTuple, TypeAlias
 
 import trio
 from cachetools import LRUCache
@@ -22,6 +23,7 @@ from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import presented_actor, serves
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives import limits
@@ -57,9 +59,18 @@ LISTS_MAX = 4
 COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
 _CONCURRENT_LOOKUPS = 64
+_LISTED_MAX = 400_000
 _Listing: TypeAlias = ListAllowed | ListPage | ListVersions
 _HALF = 16
 """The length of each of the two hashes in a stamp."""
+
+
+class ListedKind(NamedTuple):
+    """A listed record's type, and the handles that every access to it must declare."""
+
+    resource_type: str
+    compartments: tuple[bytes, ...]
+    labels: tuple[bytes, ...]
 
 
 class ChartLists:
@@ -80,6 +91,10 @@ class ChartLists:
         """Batches that the chain is known to have."""
         self._batches = LRUCache[bytes, frozenset[bytes]](COMMITTED_MAX, lambda ids: min(len(ids) + 1, COMMITTED_MAX))
         """The batches known to be in each chart, so that computing a stamp need not decrypt their manifests."""
+        self._listed = LRUCache[object, tuple[bytes, dict[RecordRef, ListedKind]]](
+            _LISTED_MAX, lambda one: min(len(one[1]) + 1, _LISTED_MAX)
+        )
+        """The lists that readers have last been given, each with its stamp."""
 
     async def allowed(self, reader: AccountKey, request: ListAllowed) -> AllowedReply:
         """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
@@ -100,6 +115,8 @@ class ChartLists:
         only_adds = request.stamp[:_HALF] == terms and (is_limited or any(map(_is_used_up, consents)))
         purpose = request.question.purpose
         is_lasting = bool(allowed.parts) and not is_limited and purpose not in proxies.READING
+        if is_lasting:
+            self._listed[reader, colleague, request.question] = stamp, _by_ref(allowed)
         leaves_related_types = self._custodian is None and _limits_classes(consents, purpose)
         reply = ChangedReply(allowed, stamp if is_lasting else terms, leaves_related_types, None, only_adds)
         if allowed.parts:
@@ -108,6 +125,14 @@ class ChartLists:
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
+
+    async def by_ref(
+        self, reader: AccountKey, request: ListAllowed, colleague: AccountKey | None
+    ) -> Mapping[RecordRef, ListedKind]:
+        """Return the records that `changed` lists now, without listing them again if the last list still holds."""
+        stamp, known = self._listed.get((reader, colleague, request), (b"", {}))
+        reply = await self.changed(reader, ListChanged(request, stamp), colleague)
+        return known if reply.allowed is None else _by_ref(reply.allowed)
 
     async def _judge(self, reader: AccountKey, pid: bytes, colleague: AccountKey | None = None) -> ReaderJudge:
         return await ReaderJudge.of(self._ledger(), self._cards, pid, reader, colleague)
@@ -310,6 +335,11 @@ class ChartLists:
                 return False
             self._committed[batch_id] = True
         return True
+
+
+def _by_ref(allowed: AllowedReply) -> dict[RecordRef, ListedKind]:
+    kind = cache(ListedKind)  # Records of one kind share one object.
+    return {x.ref: kind(x.resource_type, x.compartments, x.labels) for part in allowed.parts for x in part.records}
 
 
 def _is_for_organisation(card: ConsentCard) -> bool:

@@ -1,11 +1,12 @@
 """Authorise the requests that reach the custodian service, and route each to its handler."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import TypeAlias, assert_never
 
 import trio
 
+from p2pledger.client.access_marks import GATEWAY
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
@@ -15,6 +16,7 @@ from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.people.directory import PatientDirectory
 from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
 from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.chart_discovery import ChartDiscovery
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.complaints import Complaints
@@ -36,6 +38,7 @@ from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.custodian.service.proxy_changes import ProxyChanges
 from p2pledger.custodian.service.proxy_requests import ProxyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
+from p2pledger.custodian.service.record_filters import RecordFilters, SearchableElements
 from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.custodian.service.release_judge import ReleaseJudge
 from p2pledger.custodian.service.request_rules import Senders, node_request, patient_in, refusal, rule_for
@@ -53,6 +56,7 @@ from p2pledger.health_wire.dry_run_api import CheckPolicies
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.own_keys import with_keys
 from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
@@ -144,11 +148,12 @@ from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.rules_wire import RulesRequest
+from p2pledger.vault.search_wire import AskOwnKeys, FilterRecords, OwnKeysReply, SearchRequest
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
-from p2pledger.vault.wire import Answer, Done
+from p2pledger.vault.wire import Answer, Done, FetchRecords, RecordsReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners
@@ -188,6 +193,9 @@ class CustodianDispatcher:
         self._lists = ChartLists(ledger, vault, self._cards, custodian)
         self.record_ids = RecordIds(tables, vault, self._lists)
         self._readers = ReaderDirectory(ledger)
+        self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))
+        self.fetch_for_keys: Callable[[Caller, FetchRecords], Awaitable[RecordsReply]] | None = None
+        """With `vault.own_keys`: the handler that checks and logs a fetch, before the records' keys are added."""
         self._details, self._vault = AccessDetails(tables), vault
         self._console = console_key(custodian).public
         self._for_judges = JudgeRequests(ledger, wallet, self.patients, self._proposals)
@@ -226,7 +234,21 @@ class CustodianDispatcher:
             return await self._proxy_changes.answer(request)
         if isinstance(request, FindSharedIds):
             return await self.record_ids.answer(caller.key, request, is_partner=caller.gateway not in self._own)
+        if isinstance(request, SearchRequest):
+            return await self._handle_search(caller, request)
         return await self._answer_gateway_or_patient(caller, request)
+
+    async def _handle_search(self, caller: Caller, request: SearchRequest) -> Answer:
+        if caller.gateway == self._console:  # Its readers get every key from the validators, within their roles.
+            raise refusal(request)
+        if isinstance(request, FilterRecords):
+            return await self.filters.answer(caller.key, request)
+        if isinstance(request, AskOwnKeys):
+            return OwnKeysReply(self.fetch_for_keys is not None)
+        if self.fetch_for_keys is None or not request.access_id.startswith(GATEWAY):
+            raise Rejected(Code.E_ROLE, "keys need vault.own_keys, and an access that the log shows as a gateway's")
+        fetch = FetchRecords(request.access_id, request.salt, request.scope, request.wanted)
+        return await trio.to_thread.run_sync(with_keys, self._vault, await self.fetch_for_keys(caller, fetch))
 
     async def _may_send(self, caller: Caller, request: CustodianRequest) -> bool:
         """Return whether the caller is among the senders in the request's row of the table."""

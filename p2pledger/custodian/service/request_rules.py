@@ -33,6 +33,7 @@ from p2pledger.vault.privacy_wire import KeepStaffNames, PatientPrivacyRequest
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.rules_wire import RulesRequest
+from p2pledger.vault.search_wire import AskOwnKeys, FetchWithKeys, FilterRecords
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, ListSummaryPage
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy
@@ -84,6 +85,8 @@ _TABLE = (
     (FetchRecords | FetchOwn | FetchOwnPart | ProxyRequest, ANYBODY, ANSWERED),
     (wire.ListAllowed | wire.ListChanged | wire.ListVersions, OWN | PARTNER | PATIENT, ANSWERED),
     (ListPage | ListSummaryPage | wire.ListCosigned | FindCosigners | FindChart, OWN | PARTNER, ANSWERED),
+    (FilterRecords, OWN | PARTNER | PATIENT, ANSWERED),
+    (FetchWithKeys | AskOwnKeys, OWN, ANSWERED),
     (ListPriorities, OWN | PATIENT, ANSWERED),
     (wire.FindSharedIds, OWN | PARTNER, FAILS),
     (wire.TakeIn | wire.TakeFilePart | wire.ReviseRecord | wire.NameHandles | wire.ShowAccess, OWN, FAILS),

@@ -86,19 +86,6 @@ def can_evaluate(parameter: SearchParameter) -> bool:
     return bool(parameter.paths) and parameter.kind in _MODIFIERS
 
 
-def codes_in(resource: _Resource, name: str) -> list[str]:
-    """Return the codes by which a token parameter can find a resource."""
-    parameter = PARAMETERS.get(resource["resourceType"], {}).get(name)
-    return [] if parameter is None else [code for value in parameter.values(resource) for _, code in _tokens(value)]
-
-
-def required_codes(resource_type: str, name: str, value: str) -> list[str]:
-    """Return the codes of which a record needs at least one to match a filter. Empty if none is required."""
-    tokens = [_split(one, "|") for one in _split(value, ",")]
-    is_plain = _parameter(resource_type, name).kind == "token" and all(len(one) <= 2 and one[-1] for one in tokens)
-    return [_unescaped(one[-1]) for one in tokens] if is_plain else []
-
-
 def _parameter(resource_type: str, name: str) -> SearchParameter:
     parameter = PARAMETERS.get(resource_type, {}).get(name)
     if parameter is None or not can_evaluate(parameter):

@@ -7,6 +7,7 @@ the records of later pages.
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import TypeAlias, TypeVar
 
 from p2pledger.fhir.clinical_dates import clinical_date
@@ -82,6 +83,7 @@ def clinical_rank(resource_type: str, date: str | None) -> Rank:
     return (_time_text(_MS_MAX) if resource_type == "Patient" else date_text(date),)
 
 
+@lru_cache(maxsize=16_384)
 def date_text(date: str | None) -> str:
     """Return a text that compares as the start of this FHIR date does, in any time zone. Empty if it is invalid."""
     with suppress(InvalidInput):

@@ -7,15 +7,13 @@ from p2pledger.fhir.search.matching import (
     RecordSearch,
     UnsupportedSearch,
     can_evaluate,
-    codes_in,
-    required_codes,
     sort_values,
     sorted_by,
 )
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 
-__all__ = ["LocalSearch", "can_evaluate", "codes_in", "required_codes", "search_range", "sort_values", "sorted_by"]
+__all__ = ["LocalSearch", "can_evaluate", "search_range", "sort_values", "sorted_by"]
 
 
 class LocalSearch(RecordSearch):

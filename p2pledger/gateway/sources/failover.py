@@ -16,6 +16,7 @@ from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejecte
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.vault.search_wire import SearchRequest
 from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
@@ -56,6 +57,12 @@ class FailoverLinks(VaultConnectionPool):
     async def ask(self, address: VaultAddress, request: Question, kind: type[R], reader: SigningKey | None = None) -> R:
         """Send a request. A custodian's refusal is final. If its failover replica fails too, wait for the custodian."""
         failover = self.failovers.get(address)
+        if failover is not None and isinstance(request, SearchRequest):
+            # A replica can decrypt nothing. The caller goes on without the answer, and fetches from the replica.
+            if failover.silent_until_s <= trio.current_time():
+                with trio.move_on_after(failover.timeout_s):
+                    return await self._ask_custodian(address, request, kind, reader)
+            raise Unavailable(f"{address} does not answer in time")
         if failover is None or not isinstance(request, ReaderQuestion):
             return await self._ask_custodian(address, request, kind, reader)
         if failover.silent_until_s <= trio.current_time():

@@ -16,11 +16,11 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.identity import is_globally_unique
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.meta import with_meta
-from p2pledger.fhir.search.ranking import Rank, clinical_rank, date_text
+from p2pledger.fhir.search.ranking import date_text
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal
-from p2pledger.gateway.disclosure.gate import Opened, Page, Unopened
+from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
@@ -59,6 +59,7 @@ from p2pledger.gateway.sources.vault_ids import (
     with_patient_id,
 )
 from p2pledger.gateway.sources.vault_links import VaultLinks, source_server
+from p2pledger.gateway.sources.vault_search import VaultSearch
 from p2pledger.gateway.sources.vault_sessions import (
     CannotCosign,
     Readable,
@@ -68,7 +69,6 @@ from p2pledger.gateway.sources.vault_sessions import (
     served_part,
     version_id,
 )
-from p2pledger.gateway.sources.vault_sketches import CodeSketches
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
@@ -77,13 +77,7 @@ from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
 
 T = TypeVar("T")
-_OPENED_MAX = 1_000
-"""The most records that one search may decrypt in order to filter or sort them."""
-_TOO_MANY_TO_OPEN = Fault(
-    400,
-    "too-costly",
-    f"A vault cannot filter or sort more than {_OPENED_MAX} records of one type. Search by patient alone.",
-)
+_PARTLY_OPEN = "Records are missing, because so long a chart takes several accesses, and some were denied."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
@@ -127,7 +121,6 @@ class VaultReader:
     directory: PeopleDirectory
     sessions: VaultSessions
     timing: DecisionTiming = field(default_factory=DecisionTiming)
-    _sketches: CodeSketches = field(default_factory=CodeSketches)
     _links: VaultLinks = field(default_factory=VaultLinks)
     locator: Locator = field(default_factory=Locator)
     """Knows the records that a reader has written or been shown, and her latest charts, at whichever gateway."""
@@ -425,32 +418,19 @@ class VaultReader:
         filters = [(name, value) for name, value in parameters if name != "_id"]
         if any(name.partition(":")[0] == "_lastUpdated" for name, _ in filters):
             raise RequestError(_NO_LAST_UPDATED)
-        search, requester = LocalSearch.of(resource_types[0], filters), await self._requester(query)
+        LocalSearch.of(resource_types[0], filters)  # Refuses an unsupported search before anything is logged.
+        requester = await self._requester(query)
         readable, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
         if tuple(resource_types) != ("Patient",):
             readable += await self._of_duplicates(query, requester, patient)
+            warnings += {_PARTLY_OPEN for one in readable if one.is_partial}
         found = [one for one in readable if one.record.resource_type in resource_types and _matches_id(one, parameters)]
         key, chart_grants = _keys(found), [self._grant(requester, readable[0])]  # An empty result is logged too.
         found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
-        if filters or query.caller.scopes.has_conditions:
-            if len(found) > _OPENED_MAX:
-                raise RequestError(_TOO_MANY_TO_OPEN)
-            async with self._sketches.lock_for((requester.keys.account, patient, resource_types[0])):
-                by_key = {key(one): one for one in self._sketches.candidates(found, resource_types[0], filters)}
-                opened = await self._open(query, requester, patient, by_key)
-                self._sketches.note((by_key[one.key], one.item) for one in opened)
-            matches = part.ranked(search.results(opened, lambda one: one.item.resource))
-            page = gate.select_granted(query, matches, part, chart_grants)
-        else:  # The chart index has the dates, so only the page's records are opened.
-            found = found if part.ranking is None else part.ranking.sorted(found, key, _clinical_rank)
-            by_key = {key(one): one for one in found}
-
-            async def open_page(wanted: Sequence[Unopened], _: Sequence[Unopened]) -> Opened:
-                opened = await self._open(query, requester, patient, {one.key: by_key[one.key] for one in wanted})
-                return Opened(opened, chart_grants)
-
-            listed = [Unopened(name, one.record.month) for name, one in by_key.items()]
-            page = await gate.select(query, listed, part, open_page)
+        timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
+        open_records = partial(self._open, query, requester, patient)
+        search = VaultSearch(query, requester, resource_types[0], filters, open_records, chart_grants, timeouts_s)
+        page = await search.page({key(one): one for one in found}, part)
         page = await self._remember(query, requester, page)
         return replace(page.with_warnings(warnings), is_merged=len(self.vaults) > 1)
 
@@ -466,6 +446,8 @@ class VaultReader:
         warnings += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
+        if any(one.is_partial for one in readable):
+            warnings.append(_PARTLY_OPEN)
         if query.caller.patient is not None and await self._merged(requester, patient):
             warnings.append(MERGED_NOT_COVERED)
         return readable, warnings
@@ -680,10 +662,6 @@ def _names(item: ExtractedResource) -> list[str]:
 
 def _matches_id(one: Readable, parameters: Parameters) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
-
-
-def _clinical_rank(one: Readable) -> Rank:
-    return clinical_rank(one.record.resource_type, one.record.clinical_date)
 
 
 def _keys(found: Sequence[Readable]) -> Callable[[Readable], str]:

@@ -1,18 +1,21 @@
 """Let a reader of a vault ask the chain once, and then read under that access for as long as nothing changes.
 
-Every request checks the access with our node, and its list of records with the custodian. Validators check each key
-release too. Only encrypted records are cached, and they are useless without the validators' shares.
+Every request checks the access with our node, and its list of records with the custodian. Each key release is checked
+too: by the validators, or with `vault.own_keys` by our own node. Only encrypted records are cached, and never a key.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from dataclasses import replace as replace_field
 from functools import partial
 
 import trio
 from cachetools import Cache, LRUCache
 from msgspec.structs import replace
 
+from p2pledger.client.access_marks import gateway_access_id, needs_no_keys
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice
 from p2pledger.custodian.client import ChartListing, CustodianClient, RequestableRecords
@@ -25,18 +28,23 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
-from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
+from p2pledger.primitives.limits import FHIR_ENTRIES_MAX, RELEASE_RECORDS_MAX
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import SealedRecord
+from p2pledger.records.own_keys import open_reply
 from p2pledger.records.reader import OpenedRecord, Source, ask_for, read_records
 from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.custodian_wire import AllowedRecord
+from p2pledger.vault.search_wire import FetchWithKeys
 
 _SESSIONS_MAX = 1_024
+_SCOPE_MAX = FHIR_ENTRIES_MAX
+"""The most records of one access that a vault or a validator accepts."""
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
 _CACHED_RECORD_BYTES_MAX = 4 * 1024 * 1024
 """The parts of one large file must not evict whole charts."""
@@ -89,6 +97,8 @@ class Readable:
     """Whether the consent behind this access may be limited by class, so that some types are withheld."""
     duplicate: str | None = None
     """The id of the merged patient in whose chart the record lies, if that is not the patient who was asked about."""
+    is_partial: bool = False
+    """Whether the chart needs several accesses for its length, of which the chain has denied some."""
 
 
 @dataclass(slots=True)
@@ -241,7 +251,9 @@ class VaultSessions:
     ) -> tuple[Readable, ...]:
         """Ask the chain for access to these records, and return the allowed ones. If there are none, log a denial."""
         requests, records = list[Request](), list[list[Readable]]()
-        for part in parts:
+        pieces = [piece for part in parts for piece in _within_one_scope(part)]
+        has_own_keys = bool(pieces) and await _gets_own_keys(requester, custodian, pid)
+        for part in pieces:
             operation, ticket = ask_for(
                 requester.keys,
                 self._chain,
@@ -252,6 +264,7 @@ class VaultSessions:
                 reason=requester.reason,
                 declared=part.declared,
                 by_name=part.by_name,
+                access_id=gateway_access_id() if has_own_keys else None,
             )
             statement = statement_of(ticket, requester.reason)
             requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, statement=statement))
@@ -260,7 +273,10 @@ class VaultSessions:
         if not requests:
             requests.append(self._denial(requester, unknown_record(pid, custodian.organisation), listing))
         decided = await self._decisions.decide(requester, requests, may_wait=False)
-        return tuple(record for place in sorted(decided.places) for record in records[place])
+        allowed = tuple(record for place in sorted(decided.places) for record in records[place])
+        if len(pieces) > max(len(parts), len(decided.places)):  # A consent or a policy may count the accesses.
+            return tuple(replace_field(one, is_partial=True) for one in allowed)
+        return allowed
 
     def _denial(self, requester: Requester, index: ChartIndex, listing: ChartListing | None) -> Request:
         """Return the request that logs a refusal, in the way that the custodian's empty list advises."""
@@ -298,6 +314,9 @@ class VaultSessions:
 
     async def _read(self, requester: Requester, access: Readable, refs: Sequence[RecordRef]) -> Sequence[OpenedRecord]:
         custodian, signing = access.custodian, requester.keys.signing
+        if needs_no_keys(access.ticket.access_id):
+            with suppress(P2PLedgerError):  # The usual way meets the same refusal, or finds a replica.
+                return await _read_with_own_keys(requester, access, refs)
         source = CachedSource(VaultSource(custodian.address, signing, self._chain, custodian.links), self._cache)
         return (
             await read_records(self._ledgers.of(signing), source, access.ticket, refs, choice=self._holders)
@@ -307,6 +326,34 @@ class VaultSessions:
         for _, session in self._items():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()
+
+
+async def _gets_own_keys(requester: Requester, custodian: CustodianClient, pid: bytes) -> bool:
+    """Return whether the reader is one of the custodian's staff, and its vault service will send the keys."""
+    with suppress(Rejected, Unavailable, PeerFault):
+        is_staff = requester.keys.organisation == custodian.organisation and requester.keys.did != pid
+        return is_staff and await custodian.gives_keys()
+    return False
+
+
+async def _read_with_own_keys(requester: Requester, access: Readable, refs: Sequence[RecordRef]) -> list[OpenedRecord]:
+    """Open records with the keys from our own vault service."""
+    ticket, opened = access.ticket, list[OpenedRecord]()
+    while rest := tuple(refs[len(opened) : len(opened) + RELEASE_RECORDS_MAX]):
+        question = FetchWithKeys(ticket.access_id, ticket.salt, ticket.scope, rest)
+        reply = await access.custodian.with_keys(requester.keys, question)
+        opened += await trio.to_thread.run_sync(open_reply, ticket, rest, reply)
+    return opened
+
+
+def _within_one_scope(part: RequestableRecords) -> list[RequestableRecords]:
+    """Split records that are too many for one access. Rare types, such as allergies, and new records come first."""
+    records = part.records
+    if len(records) <= _SCOPE_MAX:
+        return [part]
+    counts = Counter(one.resource_type for one in records)
+    places = sorted(range(len(records)), key=lambda at: (counts[records[at].resource_type], -records[at].month))
+    return [part.at(sorted(places[start : start + _SCOPE_MAX])) for start in range(0, len(places), _SCOPE_MAX)]
 
 
 def _key(requester: Requester, custodian: CustodianClient, pid: bytes) -> _Key:

@@ -14,7 +14,7 @@ from os.path import normpath
 from pathlib import Path
 
 from p2pledger.node.application import rules_of
-from p2pledger.node.config import AUTO_ERASE, VAULT_DEFAULTS
+from p2pledger.node.config import AUTO_ERASE, OWN_KEYS, VAULT_DEFAULTS
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
@@ -33,6 +33,7 @@ KEPT = (
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
     *("staff.toml", "unclassified.csv", VAULT_DEFAULTS, AUTO_ERASE),
     *("medicines.key", "sign_floor", "address-book", "lost-batches"),
+    OWN_KEYS,
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out
 because an old copy would undo a refresh of the threshold key. Records and vital signs are left out because an erasure

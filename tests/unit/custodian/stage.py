@@ -62,6 +62,7 @@ class StagedCustodian:
     dispatcher: CustodianDispatcher = field(init=False)
     ledger: LedgerClient = field(init=False)
     port: ClientServer = field(init=False)
+    records: RecordService = field(init=False)
     asked: Counter[str] = field(default_factory=Counter)
     """What of the custodian service and the vault."""
     shared_systems: tuple[str, ...] = ()
@@ -88,12 +89,14 @@ class StagedCustodian:
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency", self.shared_systems)
             self.dispatcher = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
 
-            records = RecordService(vault, replicas, self.dispatcher.restricted(self.judge), lambda ref, found: None)
+            self.records = RecordService(
+                vault, replicas, self.dispatcher.restricted(self.judge), lambda ref, found: None
+            )
 
             async def answer(caller: Caller, question: Question) -> Answer:
                 self.asked[type(question).__name__] += 1
                 if isinstance(question, FetchRecords):
-                    return await records.fetch(caller.key, question)
+                    return await self.records.fetch(caller.key, question)
                 assert isinstance(question, CustodianRequest)
                 return await self.dispatcher.answer(caller, question)
 
