@@ -18,6 +18,7 @@ from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Visit
+from p2pledger.gateway.disclosure.leases.unnamed import named_in, names_more
 from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction, decidable, deciding_consents
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
@@ -221,7 +222,9 @@ class Authoriser:
         latest = await rules.latest()
         if _has_nothing_new(latest, rules):  # After a revocation, another permission may still allow the records.
             rules = await latest.with_policies(visit.requester, index) if latest.held is not rules.held else latest
-        if self.leased is not None and self._may_lease(query):
+        # The records were not tested against a visit that has just been hidden, so the chain has to do that.
+        is_tested = latest.held is rules.held or not names_more(latest, named_in(rules))
+        if is_tested and self.leased is not None and self._may_lease(query):
             leased = await self.leased.leases.cover(visit, latest, index)
             if leased is not None:
                 return leased

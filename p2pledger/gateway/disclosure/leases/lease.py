@@ -8,13 +8,15 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
+from p2pledger.gateway.disclosure.leases.unnamed import UNNAMED, is_unnamed, named_in, names_more
 from p2pledger.gateway.people.enrolment import Replies
-from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.precheck.chart import Chart, NamedByConsents
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.http.errors import RequestError
 from p2pledger.judge.chain_judge import Case, CopiedChain
 from p2pledger.judge.readers import Applicant
 from p2pledger.judge.state_copy import StateCopy
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, P2PLedgerError
 from p2pledger.records.chart_index import IndexEntry
 
 RECHECK_EVERY_S = 60.0
@@ -66,6 +68,11 @@ class Lease:
     _judged: CopiedChain | None = None
     """The view of the copy by which the lease was last confirmed."""
     _checking: trio.Lock = field(default_factory=trio.Lock)
+    _named: NamedByConsents | None = field(init=False)
+    """If the lease is for the visits and authors that no consent names: what the consents named when it was planned."""
+
+    def __post_init__(self) -> None:
+        self._named = named_in(self.last_chart) if UNNAMED in self.request.encounters else None
 
     def covers(self, entry: IndexEntry) -> bool:
         """Return whether a record lies within what the chain has allowed."""
@@ -74,10 +81,25 @@ class Lease:
             all(one in request.compartments for one in entry.compartments)
             and all(one in request.labels for one in entry.labels)
             and (not request.classes or {entry.class_handle, *entry.related_classes} <= set(request.classes))
+            and (self._named is None or is_unnamed(entry, self._named))
         )
 
     async def confirm(self) -> bool:
-        """Return whether the lease can be used.
+        """Return whether the lease can be used."""
+        if await self._is_allowed() and self._named is not None and await self._may_be_narrowed(self._named):
+            self.is_over = self.is_denied = True
+        return not self.is_over
+
+    async def _may_be_narrowed(self, named: NamedByConsents) -> bool:
+        """Return whether the patient has named a further visit or author, or that cannot be ruled out."""
+        try:
+            self.last_chart = chart = await self.last_chart.latest()
+        except (P2PLedgerError, RequestError):
+            return True
+        return names_more(chart, named)
+
+    async def _is_allowed(self) -> bool:
+        """Return whether the chain would still allow the lease's request.
 
         While our node feeds the copy, the judge runs on that. Under a policy the node is asked, because it alone knows
         which policies have admitted the lease.

@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure import rounds
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases.lease import Lease
-from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, signed_lease
+from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, plan_unnamed_leases, signed_lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import NOT_RECORDED
@@ -174,6 +174,8 @@ class Leases:
         # The log should not suggest that a program which is limited to claims could see the whole chart.
         classes = () if requester.role_limits.types else await self.directory.handles.classes(index.pid)
         planned = plan_leases(chart, requester, index, classes)
+        if not planned and self.settings.trust_s:  # Without that second, the chain must test the visits of each answer.
+            planned = plan_unnamed_leases(chart, requester, index, classes)
         requests = [signed_lease(one, requester, chart.chain, ledger.account, ends_ms) for one in planned]
         # A policy that limits the number of records refuses every lease, but may allow the single answer.
         checks = await chart.check(requester, [one.operation for one in requests])

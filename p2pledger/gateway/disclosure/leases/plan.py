@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from p2pledger.gateway.disclosure.leases.unnamed import UNNAMED, as_unnamed, is_unnamed, named_in
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.leases import LEASE, NO_SCOPE
@@ -32,9 +33,25 @@ def plan_leases(
     chart: Chart, requester: Requester, index: ChartIndex, classes: Sequence[ClassHandles]
 ) -> list[Request]:
     """Return unsigned requests for leases on all these records, or none if any needs a decision of its own."""
+    return _plan(chart, requester, index, classes, ())
+
+
+def plan_unnamed_leases(
+    chart: Chart, requester: Requester, index: ChartIndex, classes: Sequence[ClassHandles]
+) -> list[Request]:
+    """Like `plan_leases`, for leases that leave out the visits and authors which the consents name."""
+    named = named_in(chart)
+    if not (named.authors or named.encounters) or not all(is_unnamed(one, named) for one in index.entries):
+        return []
+    return _plan(chart, requester, as_unnamed(index), classes, (UNNAMED,))
+
+
+def _plan(
+    chart: Chart, requester: Requester, index: ChartIndex, classes: Sequence[ClassHandles], origin: tuple[bytes, ...]
+) -> list[Request]:
     requests = []
     for trial in chart.trials(requester, index):
-        request = replace(trial.operation, months=None, records=(), authors=(), encounters=())
+        request = replace(trial.operation, months=None, records=(), authors=origin, encounters=origin)
         if not may_lease(chart, requester, request):
             return []
         if not all(index.entries[place].labels for place in trial.places):
