@@ -23,6 +23,7 @@ from p2pledger.gateway.labels.sharing import SharedLookups
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import any_of
+from p2pledger.gateway.upstream.bundles import in_bundle, lists_of
 from p2pledger.gateway.upstream.client import (
     FORBIDDEN_UPSTREAM,
     SEARCH_REFUSED,
@@ -306,6 +307,10 @@ class Fetcher:
         upstream = self._upstream if count_max is None else replace(self._upstream, records_max=count_max)
 
         async def search() -> UpstreamResult | Found:
+            if not filters and count_max == self._listed_max:
+                listed = await in_bundle(kind, self._patient, partial(lists_of, upstream, kind))
+                if listed is not None:
+                    return listed
             try:
                 return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
             except TooManyRecords as failure:

@@ -24,6 +24,7 @@ from p2pledger.gateway.people.merge_links import (
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import comma_lists
+from p2pledger.gateway.upstream.bundles import in_bundle
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
 from p2pledger.http.errors import RequestError
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, LINKS_MAX, DetailedEntry, EnrolledPatient, PatientEntry
@@ -190,7 +191,9 @@ class UpstreamPatients:
     async def _with_linking(self, patient: str) -> list[DetailedEntry]:
         """Return a Patient, and then the others that link to it, since servers often put a link on one side only."""
         statement, name = await self.upstream.capabilities(), patient if is_fhir_id(patient) else _NOBODY
-        found = await self._search(("_id", name), _LINKING) if _includes_linking(statement) else None
+        found = await in_bundle(_LINKING, name, self._each_with_linking)
+        if found is None and _includes_linking(statement):
+            found = await self._search(("_id", name), _LINKING)
         if found is None:
             found = await self._entries([patient])
             if supports_search(statement, "Patient", "link"):
@@ -202,6 +205,23 @@ class UpstreamPatients:
             return []
         found += await self._entries(sorted(changed - {one.id for one in found})[:LINKS_MAX])
         return [own, *[one for one in found if one.id != patient and _links_to(one, names)][:LINKS_MAX]]
+
+    async def _each_with_linking(self, patients: Sequence[str]) -> dict[str, list[DetailedEntry]]:
+        """Find several Patients and those that link to them. Return nothing unless the server finds all of them."""
+        statement, ids = await self.upstream.capabilities(), ("_id", ",".join(patients))
+        if _includes_linking(statement):
+            searches = [[ids, _LINKING]]
+        elif self.upstream.traits.index_lag_s:  # Only a read shows a new link at once.
+            return {}
+        else:
+            links = [("link", ",".join(f"Patient/{one}" for one in patients))]
+            searches = [[ids], links] if supports_search(statement, "Patient", "link") else [[ids]]
+        pages = [await self.upstream.first_page(("Patient",), one) for one in searches]
+        items = (one for page in pages for one in page.items if one.resource_type == "Patient")
+        found = {x.id: x for x in (one.derived(entry_of, self.upstream.base) for one in items) if is_fhir_id(x.id)}
+        if any(page.next_url or page.is_incomplete for page in pages) or not found.keys() >= {*patients}:
+            return {}
+        return {name: [*found.values()] for name in patients}
 
     async def _search(self, *parameters: tuple[str, str]) -> list[DetailedEntry] | None:
         """Return the first page of a search for Patients, or None if the server does not offer that search."""

@@ -206,6 +206,8 @@ class Upstream:
     _seen_categories: frozenset[str] = frozenset()
     _withheld_types: set[str] | None = None
     _logged_types: set[str] = field(default_factory=set)
+    types_with_patient_lists: set[str] = field(default_factory=set)
+    """The types for which the server has been seen to understand `patient=a,b` (`bundles.py`)."""
 
     @property
     def bases(self) -> tuple[str, ...]:
