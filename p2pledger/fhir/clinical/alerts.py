@@ -33,7 +33,7 @@ def alert_kind(resource: Resource) -> AlertKind | None:
     if kind == "Consent":
         return "directive" if is_directive(resource) else None
     if kind in ("Device", "DeviceUseStatement"):
-        return "implant"
+        return "implant" if kind != "Device" or _is_patients(resource) else None
     if any(_names_directive(resource, path) for path in ("code", "type", "category")):
         return "directive"
     if kind == "Flag":
@@ -52,6 +52,12 @@ def is_directive(consent: Resource) -> bool:
         return False
     is_coded = any(has_code(consent, path, "directiveConsent") for path in ("scope", "category"))
     return is_coded or _names_directive(consent, "category") or ("treatment" in scopes and _denies(consent))
+
+
+def _is_patients(device: Resource) -> bool:
+    """Return whether a Device may be the patient's. A blood tube, or the software that wrote a document, is not."""
+    names = [concept_text(device, "type"), *texts(device, "deviceName.name")]
+    return "patient" in device or any(matches("implantText", one) for one in names)
 
 
 def _denies(element: Resource) -> bool:

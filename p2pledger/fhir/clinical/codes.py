@@ -35,6 +35,11 @@ _WORDS = {
     "positive": "10828004 260373001 LA6576-8 POS DET",
     "implantSnomed": "441509002 443325000",
     "warningSnomed": "718447001 405501007",  # Difficult intubation, and malignant hyperthermia.
+    # LOINC's types of document that summarise a patient's care, and the sections that a summary quotes from documents.
+    "summaryLoinc": "34133-9 60591-5 18842-5 11490-0 34105-7 18761-7 57133-1",
+    "allergySection": "48765-2 10155-0",
+    "medicineSection": "10160-0 10183-2 75311-1",
+    "problemSection": "11450-4 11535-2 78375-3",
     # Codes that name no particular drug.
     "anyDrug": "410942007 763158003 373873005 261665006 UNK OTH NI unknown",
     # Words that do not tell one drug from another. A salt does if it is the drug, as in "potassium citrate".
@@ -72,6 +77,7 @@ PATTERNS: Mapping[str, str] = {
     "pastText": r"(pregnancy|gravidanza) (history|test(?! positive)|planning|prevention|termination|loss|pregressa)\b"
     r"|(\b(history|previous|prior|past|after|post(?![ -]term)|test(?! positive)|planning|prevention|termination|loss"
     r"|nach|pregressa)\b|ant[eé]c[eé]dent|z\. ?n\.)[^,;]*",
+    "summaryText": r"summary|continuity of care|\b(ccd|c-?cda|ips)\b",
     "pregnancyStatusText": r"^pregnancy status$",
     "criticalText": r"^(critical|panic|kritisch|critique|cr[ií]tic[oa])",
     "notPregnantText": r"^((not?|non|nicht|pas|unknown)\b|negativ)",

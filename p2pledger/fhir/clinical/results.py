@@ -42,6 +42,20 @@ def result_facts(observation: Resource) -> ResultFacts | None:
     return ResultFacts(test, _kind_of(observation), span[0] if span else -math.inf)
 
 
+def contained_results(report: Resource) -> list[Resource]:
+    """Return the Observations inside a valid report. Each has the report's time and subject unless it has its own."""
+    if report["resourceType"] != "DiagnosticReport" or is_invalid(report):
+        return []
+
+    def with_context(result: Resource) -> Resource:
+        is_dated = any(name.startswith("effective") for name in result)
+        names = ("issued", "subject", *(() if is_dated else ("effectiveDateTime", "effectivePeriod")))
+        authorship = {"meta": report["meta"]} if reporter_of(report) else {}
+        return {**{name: report[name] for name in names if name in report}, **result, **authorship}
+
+    return [with_context(one) for one in objects(report, "contained") if one.get("resourceType") == "Observation"]
+
+
 def latest_places(results: Sequence[ResultFacts | None]) -> list[int]:
     """Return the positions of the results that have the latest time of their test."""
     latest = defaultdict[tuple[str, str], float](lambda: -math.inf)

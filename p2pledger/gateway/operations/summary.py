@@ -1,15 +1,17 @@
 """Collect the records of an International Patient Summary, by ordinary searches in the reader's name."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import trio
 
 from p2pledger.client.times import instant
 from p2pledger.fhir.clinical.codes import CODES, LOINC, SNOMED
+from p2pledger.fhir.clinical.documents import QUOTED
 from p2pledger.fhir.clinical.elements import text
+from p2pledger.fhir.clinical.results import contained_results
 from p2pledger.fhir.dates import DAY_MS
 from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure import gate
@@ -17,7 +19,9 @@ from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.operations.includes import IncludedRecords
+from p2pledger.gateway.operations.summary_documents import Quotation, SummaryDocuments
 from p2pledger.gateway.operations.summary_results import UNFINISHED, ResultScan
 from p2pledger.gateway.operations.summary_sections import (
     NEWEST_MAX,
@@ -45,11 +49,14 @@ _DIRECTIVE_TYPES = ",".join(
     for system, table in ((LOINC, "directiveLoinc"), (SNOMED, "directiveSnomed"))
     for code in sorted(CODES[table])
 )
+_SUMMARY_TYPES = ",".join(f"{LOINC}|{code}" for code in sorted(CODES["summaryLoinc"]))
+_NEWEST_FIRST = ("_sort", "-date")
 _RECENT_MS = 30 * DAY_MS
 _SPARE_S = 1.0
 """The time that is reserved for writing the summary, however slow a source is."""
 _FAILED = "Some records for this section could not be retrieved."
 _NO_SCOPE = "Your access token does not allow all record types of this section."
+_NO_DOCUMENTS = "Your access token does not allow documents, which may have further entries."
 _SAME_ID = "Some records could not be listed, because others have the same id."
 
 
@@ -60,6 +67,7 @@ class SectionContent:
     section: Section
     rows: Sequence[SummaryRow]
     warnings: Sequence[str]
+    quotations: Sequence[Quotation] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,14 +108,27 @@ class SummaryRecords:
             "orders": await self._optional("ServiceRequest", [("status", "active")], PAGE_MAX),
             "results": await self._results(),
             "directives": await self._optional("DocumentReference", [("type", _DIRECTIVE_TYPES)], NEWEST_MAX),
-            "procedures": await self._optional("Procedure", [("_sort", "-date")], NEWEST_MAX),
+            "procedures": await self._optional("Procedure", [_NEWEST_FIRST], NEWEST_MAX),
+            "documents": await self._documents(),
+            "reports": await self._optional("DiagnosticReport", [_NEWEST_FIRST], NEWEST_MAX),
         }
         granted = {name_of(one.item): one for some in found.values() for one in some.records}
         chart = self._chart([*granted.values()], products, str(author["display"]))
-        sections = [SectionContent(one, one.rows(chart), self._warnings(one, found, granted)) for one in SECTIONS]
-        rows = [row for one in sections for row in one.rows]
+        charts = {one.grant.pid for one in granted.values()}
+        documents = SummaryDocuments(chart, partial(self._binary, charts))
+        with _in_spare_time():
+            await documents.read()
+        quoted = {code: [*documents.quotations(code)] for code in QUOTED}
+        sections = [
+            SectionContent(one, one.rows(chart), self._warnings(one, found, granted), quoted.get(one.code, ()))
+            for one in SECTIONS
+        ]
+        quotations = [one for some in quoted.values() for one in some]
+        rows = [row for one in sections for row in one.rows] + [row for one in quotations for row in one.rows]
         targets = (product_target(row.record.resource, self.base) for row in rows)
         shown = [*self._patient_in(essential), *(granted[row.record.name] for row in rows)]
+        shown += (granted[one.record.name] for one in quotations)
+        shown += (documents.files[one.record] for one in quotations if one.record in documents.files)
         shown += (products[name] for name in map("/".join, filter(None, targets)) if name in products)
         page = gate.select_granted(self.query, [*{name_of(one.item): one for one in shown}.values()])
         released = await gate.release(self.query, LogEntry("operation"), page)
@@ -121,6 +142,7 @@ class SummaryRecords:
             SummaryRecord(name_of(one.item), one.item.resource, _hospital_of(one) or ours)
             for one in ranking.merged(records, lambda one: ranking.rank(one.item.resource))
         ]
+        described += [replace(one, resource=inner) for one in described for inner in contained_results(one.resource)]
         resources = {name: one.item.resource for name, one in products.items()}
         return SummaryChart(described, self.query.now_ms, resources, self.base)
 
@@ -158,6 +180,25 @@ class SummaryRecords:
             cut = [f"Only {count_max} records were considered."] if page.is_cut or page.total > count_max else []
             return _Found(page.records, [*page.warnings, *cut])
         return _Found((), [_FAILED])
+
+    async def _documents(self) -> _Found:
+        """Search for the newest documents and, if there are more, for the newest summaries among them."""
+        if not self._is_allowed("DocumentReference"):
+            return _Found((), [_NO_DOCUMENTS])
+        found = [await self._optional("DocumentReference", [_NEWEST_FIRST], NEWEST_MAX)]
+        if len(found[0].records) == NEWEST_MAX:
+            found += [await self._optional("DocumentReference", [("type", _SUMMARY_TYPES), _NEWEST_FIRST], NEWEST_MAX)]
+        if "Composition" in self.interface.types:
+            found += [await self._optional("Composition", [_NEWEST_FIRST], NEWEST_MAX)]
+        warnings = [f"Documents: {warning}" for one in found for warning in one.warnings]
+        return _Found([record for one in found for record in one.records], warnings)
+
+    async def _binary(self, charts: Collection[bytes | None], identifier: str) -> Page:
+        """Read a file of this patient. A link to a file in another chart must not bring its allergies into hers."""
+        if not self.query.caller.scopes.cover("Binary", "r"):
+            raise RequestError(NOT_FOUND)
+        page = await self.records.read(replace(self.query, chart=self.patient), "Binary", identifier)
+        return replace(page, records=tuple(x for x in page.records if x.grant.pid in charts))
 
     async def _results(self) -> _Found:
         if not self._is_allowed("Observation"):

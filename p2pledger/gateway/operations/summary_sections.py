@@ -16,7 +16,7 @@ from p2pledger.fhir.clinical.status import is_current, is_invalid, is_overdue
 from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.search.references import target_of
 
-Search: TypeAlias = Literal["essential", "orders", "directives", "procedures", "results"]
+Search: TypeAlias = Literal["essential", "orders", "directives", "procedures", "results", "reports", "documents"]
 """The searches that `summary.py` makes."""
 _PRODUCTS = ("Medication", "Device")
 NEWEST_MAX = 50
@@ -33,7 +33,7 @@ class SummaryRecord:
     """A record that the reader may see."""
 
     name: str
-    """Its `Type/id`."""
+    """Its `Type/id`, or that of the report or document that contains it."""
     resource: Resource
     hospital: str
 
@@ -67,7 +67,7 @@ class SummaryChart:
 
     def product_of(self, resource: Resource) -> Resource | None:
         """Return the medication or device that a record refers to, if it is in the record or on its own server."""
-        address = _product_reference(resource)
+        address = product_reference(resource)
         if address.startswith("#"):
             products = (one for one in objects(resource, "contained") if text(one, "resourceType") in _PRODUCTS)
             return next((one for one in products if one.get("id") == address[1:]), None)
@@ -94,12 +94,13 @@ class Section:
 def product_target(resource: Resource, base: str | None) -> tuple[str, str] | None:
     """Return the type and id of a record's medication or device, unless that is on another server."""
     kind = "Device" if resource["resourceType"] == "DeviceUseStatement" else "Medication"
-    address = _product_reference(resource)
+    address = product_reference(resource)
     target = (kind, address.removeprefix("urn:uuid:")) if address.startswith("urn:uuid:") else target_of(address, base)
     return target if target is not None and target[0] == kind else None
 
 
-def _product_reference(resource: Resource) -> str:
+def product_reference(resource: Resource) -> str:
+    """Return the address of a record's medication or device."""
     is_device = resource["resourceType"] == "DeviceUseStatement"
     return text(resource, "device.reference" if is_device else "medicationReference.reference")
 
@@ -114,7 +115,9 @@ def _current(chart: SummaryChart, records: Sequence[SummaryRecord]) -> Iterable[
 
 
 def _alerts(chart: SummaryChart, records: Sequence[SummaryRecord]) -> Iterable[SummaryRow]:
-    return _current(chart, [one for one in records if alert_kind(one.resource)])
+    uses = (one.resource for one in chart.of_types("DeviceUseStatement") if is_current(one.resource, chart.now_ms))
+    listed = [chart.product_of(one) for one in uses]
+    return _current(chart, [one for one in records if alert_kind(one.resource) and one.resource not in listed])
 
 
 def _other_alerts(chart: SummaryChart, records: Sequence[SummaryRecord]) -> Iterable[SummaryRow]:
@@ -174,16 +177,17 @@ def _is_observed(record: SummaryRecord, kind: str) -> bool:
 
 
 _OTHER_ALERTS = ("ServiceRequest", "MedicationRequest", "Condition", "Device", "Observation")
+_QUOTING: tuple[Search, ...] = ("essential", "documents")
 SECTIONS = (
-    Section("Allergies and intolerances", "48765-2", ("AllergyIntolerance",), ("essential",), _valid),
+    Section("Allergies and intolerances", "48765-2", ("AllergyIntolerance",), _QUOTING, _valid),
     Section("Advance directives", "42348-3", ("Consent", "DocumentReference"), ("essential", "directives"), _alerts),
     Section("Alerts", "104605-1", ("Flag",), ("essential",), _current),
     Section("Other warnings", "75310-3", _OTHER_ALERTS, ("essential", "orders", "results"), _other_alerts),
     Section("Medical devices", "46264-8", ("DeviceUseStatement",), ("essential",), _current),
     Section("Pregnancy", "10162-6", ("Observation",), ("results",), _pregnancy),
-    Section("Current medication", "10160-0", ("MedicationStatement", "MedicationRequest"), ("essential",), _medicines),
-    Section("Active problems", "11450-4", ("Condition",), ("essential",), _current),
-    Section("Results", "30954-2", ("Observation",), ("results",), partial(_measurements, are_vital=False)),
+    Section("Current medication", "10160-0", ("MedicationStatement", "MedicationRequest"), _QUOTING, _medicines),
+    Section("Active problems", "11450-4", ("Condition",), _QUOTING, _current),
+    Section("Results", "30954-2", ("Observation",), ("results", "reports"), partial(_measurements, are_vital=False)),
     Section("Vital signs", "8716-3", ("Observation",), ("results",), partial(_measurements, are_vital=True)),
     Section("Immunizations", "11369-6", ("Immunization",), ("essential",), _valid),
     Section("Procedures", "47519-4", ("Procedure",), ("procedures",), _valid),

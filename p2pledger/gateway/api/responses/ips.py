@@ -21,6 +21,8 @@ from p2pledger.gateway.api.responses.reply import HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.operations.summary import ReleasedSummary, SectionContent
+from p2pledger.gateway.operations.summary_documents import Quotation
+from p2pledger.gateway.operations.summary_sections import SummaryRow
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.urls import BaseUrls
 
@@ -33,12 +35,16 @@ _DATA_ABSENT = {
 }
 _NOTICE = "This section has only the records that you may see and that could be retrieved. There may be others."
 _EMPTY = "No information is available. This does not mean that there is nothing to report."
+_ONLY_TEXT = "There are no coded entries. Read this section's text, which draws on documents."
+_NO_TEXT = "This section has no text. Open the document for its entries."
+_RESULTS = "30954-2"
 _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
 def summary_reply(urls: BaseUrls, summary: ReleasedSummary) -> HttpReply:
     """Return a summary as a FHIR document."""
     records = {name_of(one.item): one for one in summary.released.matches}
+    assert all(x.record.name in records for one in summary.sections for x in one.quotations), "quoted, not released"
     return HttpReply(_Document(summary, records).encode(urls), headers_of(summary.released))
 
 
@@ -49,8 +55,9 @@ class _Document:
     """The released records by `Type/id`, beginning with the Patient if the reader may see it."""
 
     def encode(self, urls: BaseUrls) -> bytes:
-        custodians = {name: one.provenance for name, one in self.records.items() if one.provenance is not None}
-        resources = [editable(one) for one in (*(one.item for one in self.records.values()), *custodians.values())]
+        records = self._entries()
+        custodians = {name: one.provenance for name, one in records.items() if one.provenance is not None}
+        resources = [editable(one) for one in (*(one.item for one in records.values()), *custodians.values())]
         if not resources or resources[0]["resourceType"] != "Patient":
             resources.insert(0, {"resourceType": "Patient", "id": self.summary.patient})
         resources[0].setdefault("name", [{"text": "(not available)"}])  # IPS requires a name and a birth date.
@@ -75,6 +82,13 @@ class _Document:
         }
         return urls.rewritten(msgspec.json.encode(bundle))
 
+    def _entries(self) -> dict[str, GrantedRecord]:
+        """Leave out what is only quoted, because a document may have no record to which nothing refers."""
+        listed = {row.record.name for one in self.summary.sections for row in one.rows if _is_entry(one, row)}
+        products = (row.product for one in self.summary.sections for row in one.rows if row.product)
+        listed |= {f"{one['resourceType']}/{one.get('id')}" for one in products}
+        return {name: one for name, one in self.records.items() if name in listed or name.startswith("Patient/")}
+
     def _composition(self, subject: str) -> dict[str, Any]:
         return {
             "resourceType": "Composition",
@@ -92,18 +106,43 @@ class _Document:
 
     def _section(self, content: SectionContent) -> dict[str, Any]:
         assert all(one.record.name in self.records for one in content.rows), "the gate has released every row"
-        rows = "".join(_row("td", cells_of(one)) for one in content.rows)
-        table = f"<table>{_row('th', COLUMNS)}{rows}</table>" if rows else ""
+        table = _table(content.rows) + "".join(_quoted(one, content) for one in content.quotations)
+        entries = dict.fromkeys(one.record.name for one in content.rows if _is_entry(content, one))
         warnings = "".join(f"<p>{_text(one)}</p>" for one in content.warnings)
-        notes = f"<p>{_NOTICE if rows else _EMPTY}</p>{warnings}"
+        notes = f"<p>{_NOTICE if table else _EMPTY}</p>{warnings}"
         found = {
             "title": content.section.title,
             "code": {"coding": [{"system": _LOINC, "code": content.section.code}]},
             "text": _narrative(notes + table),
         }
-        if not rows:
-            return {**found, "emptyReason": {"coding": [_UNAVAILABLE], "text": _EMPTY}}
-        return {**found, "entry": [{"reference": one.record.name} for one in content.rows]}
+        if not entries:
+            return {**found, "emptyReason": {"coding": [_UNAVAILABLE], "text": _ONLY_TEXT if table else _EMPTY}}
+        return {**found, "entry": [{"reference": one} for one in entries]}
+
+
+def _is_entry(content: SectionContent, row: SummaryRow) -> bool:
+    """Return whether a section may refer to a row's record. Only that of results accepts the report around one."""
+    return content.section.code == _RESULTS or not row.record.name.startswith("DiagnosticReport/")
+
+
+def _table(rows: Iterable[SummaryRow]) -> str:
+    body = "".join(_row("td", cells_of(one)) for one in rows)
+    return body and f"<table>{_row('th', COLUMNS)}{body}</table>"
+
+
+def _quoted(quotation: Quotation, content: SectionContent) -> str:
+    """Return a document's section with its source and date, unless the summary's table has all its entries."""
+    record, section = quotation.record, quotation.section
+    source = ", ".join(filter(None, [quotation.title, record.hospital, quotation.date[:10] or "undated", record.name]))
+    if section is None:
+        return f"<p><b>NOT READ: a document that may have further entries ({_text(source)}).</b></p>"
+    listed = {one.record for one in content.rows}
+    body = _table(one for one in quotation.rows if one.record not in listed)
+    if not section.references or len(quotation.rows) < len(section.references):
+        body += section.xhtml or f"<p>{_text(section.empty_reason) or _NO_TEXT}</p>"
+    if born := quotation.other_birth_date:
+        body = f"<p><b>CAUTION: this document gives another date of birth, {_text(born)}.</b></p>{body}"
+    return body and f"<p><b>From a document ({_text(source)}): {_text(section.title)}</b></p>{body}"
 
 
 def _resolve_references(resource: dict[str, Any], by_id: Mapping[str, str]) -> None:

@@ -45,11 +45,17 @@ def _caveats(resource: Resource, product: Resource | None) -> Iterator[str]:
     """Yield what changes the meaning of a record's status."""
     if reporter := reporter_of(resource):
         yield "FROM THE PATIENT" if reporter == "patient" else "FROM A PROXY"
-    if (intent := text(resource, "intent")) in ("proposal", "plan", "option"):
+    intent = text(resource, "intent")
+    if intent == "plan" and (resource.get("reportedBoolean") is True or "reportedReference" in resource):
+        yield "reported, not prescribed here"
+    elif intent in ("proposal", "plan", "option"):
         yield f"NOT ORDERED ({intent})"
-    parts = (part for one in (resource, product or {}) for part, _ in objects_in(one))
+    parts = [part for one in (resource, product or {}) for part, _ in objects_in(one)]
     if any("modifierExtension" in one or "implicitRules" in one for one in parts):
         yield MODIFIED
+    for qualifier in (one for part in parts for one in objects(part, "modifierExtension")):
+        if value := _value(qualifier) or text(qualifier, "valueCode", "valueCoding.display", "valueCoding.code"):
+            yield f"{text(qualifier, 'url').rpartition('/')[2].removeprefix('ext-')}: {value}"
 
 
 def _label(resource: Resource, product: Resource | None) -> str:
