@@ -69,9 +69,9 @@ test.each(['staff', 'emergency', 'patient'] as const)(
 )
 
 test.each([
-  ['any search', /^$/, 2],
-  ['no filters for single types', /_typeFilter/, 5],
-  ['no sorting', /_sort/, 3],
+  ['any search', /^$/, 3],
+  ['no filters for single types', /_typeFilter/, 6],
+  ['no sorting', /_sort/, 4],
 ])('a short chart opens in an emergency at a gateway with %s, and refreshes whole', async (_, refused, accesses) => {
   const results = [INR]
   const { get, asked } = serverOf(results, refused)

@@ -9,23 +9,29 @@
 
   const told = clinicalWords
   const summary = getSummary()
-  const allergies = $derived(summary.chart.of('allergies').filter((one) => one.isCurrent))
+  const quotations = $derived(summary.chart.quotations('allergies'))
+  const quoted = $derived(quotations.flatMap((one) => one.section?.entries ?? []))
+  /** A document's own text is not interpreted, so the banner can only point to it. */
+  const hasText = $derived(quotations.some(({ section, hasFailed }) => hasFailed || (section && !section.isResolved)))
+  const allergies = $derived([...summary.chart.of('allergies'), ...quoted].filter((one) => one.isCurrent))
   const present = $derived(allergies.filter((one) => !one.isNegation).sort(dangerousFirst))
   const titlesOf = (entries: typeof allergies) => [...new Set(entries.map(attributedTitle))]
 
   /** The count and the doubt come before the names, because a narrow screen cuts off the end. */
   function lineOf(section: 'allergies' | 'alerts', names: string[], denials: string[] = []): string {
     const [label, { emptiness }] = [told.banner[section], completenessOf(summary.chart, section)]
-    const doubt = emptiness === 'noneRecorded' ? '' : told.banner.others
+    const isNone = emptiness === 'noneRecorded' || emptiness === 'noneVisible'
+    const pointer = section === 'allergies' && hasText ? told.banner.document : ''
+    const doubt = isNone ? pointer : told.banner.others
     if (names.length) return `${label} (${names.length})${doubt && `, ${doubt}`}: ${names.join('; ')}`
     if (emptiness === 'loading') return `${label}: ${told.empty.loading}`
+    if (pointer) return `${label}: ${pointer}`
     if (denials.length) return `${label}${doubt && `, ${doubt}`}: ${denials.join('; ')}`
-    const isNone = emptiness === 'noneRecorded' || emptiness === 'noneVisible'
     return `${label}: ${isNone ? told.banner[emptiness] : told.banner.unknown}`
   }
 
   const { warnings } = $derived(alertsOf(summary.chart.entries))
-  const allergyTone = $derived(present.some(isDangerous) ? 'danger' : present.length ? 'warning' : '')
+  const allergyTone = $derived(present.some(isDangerous) ? 'danger' : present.length || hasText ? 'warning' : '')
 </script>
 
 <div>

@@ -1,12 +1,11 @@
 <!-- A CDA document: whom it is about, who wrote it, and its sections. -->
 <script lang="ts">
-  import type { Snippet } from 'svelte'
   import type { CdaDocument, CdaSection } from './cda'
   import { dateText } from './fhir'
-  import type { SafeNode } from './html'
+  import Narrative from './Narrative.svelte'
   import { chartWords } from './chart-words'
 
-  const { cda, tree }: { cda: CdaDocument; tree: Snippet<[SafeNode[]]> } = $props()
+  const { cda }: { cda: CdaDocument } = $props()
   const told = chartWords.letter
   const patients = $derived(
     cda.patients.map(({ name, birthDate }) => [name, birthDate && dateText(birthDate)].filter(Boolean).join(', ')),
@@ -31,10 +30,10 @@
     {#if section.narrative.some((node) => typeof node !== 'string' && node.tag === 'table')}
       <!-- svelte-ignore a11y_no_noninteractive_tabindex (keyboard users must be able to scroll a wide table) -->
       <div class="narrative wide" role="group" aria-label={section.title || told.untitled} tabindex="0">
-        {@render tree(section.narrative)}
+        <Narrative nodes={section.narrative} />
       </div>
     {:else if section.narrative.length}
-      <div class="narrative">{@render tree(section.narrative)}</div>
+      <div class="narrative"><Narrative nodes={section.narrative} /></div>
     {:else if !section.sections.length}
       <p class="soft">{told.noNarrative}</p>
     {/if}

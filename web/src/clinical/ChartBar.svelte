@@ -1,6 +1,6 @@
-<!-- Where a chart comes from and how old it is, with the buttons that refresh and print it. -->
+<!-- Where a chart comes from and what it may lack, in one line that opens to the details. It refreshes and prints. -->
 <script lang="ts">
-  import { onMount } from 'svelte'
+  import { type Snippet, onMount } from 'svelte'
   import { locale } from '../language'
   import { repeat } from '../parts/repeat'
   import { shown, words } from '../words'
@@ -8,7 +8,16 @@
   import { getSummary } from './context'
   import { sourceWords } from './source-words'
 
-  const { chart, printedBy }: { chart: Chart; printedBy?: string } = $props()
+  interface Props {
+    chart: Chart
+    printedBy?: string
+    /** Short names for whatever may be missing, which `children` explains. */
+    lacking: string[]
+    children: Snippet
+    views: Snippet
+  }
+
+  const { chart, printedBy, lacking, children, views }: Props = $props()
   const told = sourceWords
   const summary = getSummary()
   const MINUTE_MS = 60_000
@@ -36,17 +45,23 @@
 <svelte:window onbeforeprint={() => (nowMs = Date.now())} />
 
 <div class="row small bar">
-  <p>
-    {#if answered.size}<strong>{told.from(shown.list([...answered].sort()))}</strong>{/if}
-    {#if chart.loadedMs}{told.asOf(format.format(chart.loadedMs))}{/if}
+  <details><summary>
+    {#if answered.size}<strong>{told.from(shown.list([...answered].sort()))}</strong>{:else}{told.sources}{/if}
+    {#if lacking.length}{told.lacking(lacking.join('; '))}{/if}
     {#if minutes > 0}
       <span class="badge" class:warning={minutes >= OLD_MINUTES}>
         {minutes < 120 ? relative.format(-minutes, 'minute') : relative.format(-Math.floor(minutes / 60), 'hour')}
       </span>
     {/if}
+</summary>
+<p>
+    {#if chart.loadedMs}{told.asOf(format.format(chart.loadedMs))}{/if}
     {#if summary.isPrinting}{told.printed(format.format(nowMs))} {printedBy}{/if}
   </p>
+{@render children()}
+</details>
   <p class="actions">
+{@render views()}
     <button class="quiet" aria-disabled={chart.isRefreshing} onclick={() => chart.refresh('asked')}>
       {chart.isRefreshing ? told.refreshing : told.refresh}
     </button>
@@ -57,9 +72,11 @@
 
 <style>
   .bar {
-    justify-content: space-between;
-    margin-top: 0.6rem;
+    align-items: start;
+    margin-top: 0.5rem;
   }
+  details { flex: 1 1 22rem; }
+ details > :global(p) { margin: 0 0 0.4rem 1.2rem; }
   .actions {
     gap: 0.4rem;
     margin-top: 0;

@@ -48,7 +48,7 @@
     {#await attachment.open()}
       <p class="empty" role="status">{words.working}</p>
     {:then content}
-      {#if content}<Letter {content} />{:else}<p class="note warning">{told.letter.elsewhere}</p>{/if}
+      {#if content}<Letter {content} {entry} />{:else}<p class="note warning">{told.letter.elsewhere}</p>{/if}
     {:catch error}
       {#if error instanceof DOMException}<p class="note warning">{told.letter.cannotShow}</p>{:else}{@render trouble(error)}{/if}
     {/await}

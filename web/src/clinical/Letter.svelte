@@ -5,12 +5,15 @@
   import { saveAs } from '../files'
   import { type Content, textOf } from './attachments'
   import CdaView from './CdaView.svelte'
-  import type { SafeNode } from './html'
+  import { readFhirFile } from './document-sections'
+  import type { Entry } from './entries'
   import Letter from './Letter.svelte'
+  import Narrative from './Narrative.svelte'
   import PdfPages from './PdfPages.svelte'
+  import QuotedSection from './QuotedSection.svelte'
   import { chartWords } from './chart-words'
 
-  const { content }: { content: Content } = $props()
+  const { content, entry }: { content: Content; entry: Entry } = $props()
   const told = chartWords.letter
   const type = $derived(content.mediaType.split(';')[0]!.trim())
   const isHtml = $derived(type === 'text/html' || type === 'application/xhtml+xml')
@@ -21,16 +24,6 @@
   const ending = $derived(new Map(Object.entries({ ...ENDINGS, ...OTHER_ENDINGS })).get(type) ?? (isCda ? 'xml' : 'bin'))
 </script>
 
-{#snippet tree(nodes: SafeNode[])}
-  {#each nodes as node, at (at)}
-    {#if typeof node === 'string'}{node}{:else if node.children.length}
-      <svelte:element this={node.tag} {...node.spans}>{@render tree(node.children)}</svelte:element>
-    {:else}
-      <svelte:element this={node.tag} {...node.spans} />
-    {/if}
-  {/each}
-{/snippet}
-
 {#snippet failed()}<p class="note warning">{told.cannotShow}</p>{/snippet}
 
 {#snippet unexamined()}<p class="soft small unexamined">{told.unexamined}</p>{/snippet}
@@ -39,9 +32,9 @@
   {#if isCda}
     {#await import('./cda').then(({ readCda }) => readCda(textOf(content), told.omitted)) then cda}
       {#if cda}
-        <div class="letter"><CdaView {cda} {tree} /></div>
+        <div class="letter"><CdaView {cda} /></div>
         {#if cda.file}
-          <Letter content={cda.file} />
+          <Letter content={cda.file} {entry} />
         {:else}
           {#if !cda.sections.length}<p class="note warning">{told.elsewhere}</p>{/if}
           {#if !cda.isExamined}{@render unexamined()}{/if}
@@ -56,7 +49,7 @@
     <PdfPages data={content.data} />
   {:else if isHtml}
     {#await import('./html').then(({ safeTree }) => safeTree(textOf(content), told.omitted)) then nodes}
-      <div class="letter">{@render tree(nodes)}</div>
+      <div class="letter"><Narrative {nodes} /></div>
     {:catch}
       {@render failed()}
     {/await}
@@ -69,7 +62,15 @@
       {@render failed()}
     {/await}
   {:else if /^text\/(?!rtf)|json$|xml$/.test(type)}
-    <pre class="letter">{textOf(content)}</pre>
+    {#await readFhirFile(content, entry).catch(() => null) then document}
+      {#if document?.sections.length}
+        {#each document.sections as section (section)}
+          <div class="letter"><h3>{section.title || told.untitled}</h3><QuotedSection {section} /></div>
+        {/each}
+      {:else}
+        <pre class="letter">{textOf(content)}</pre>
+      {/if}
+    {/await}
   {:else}
     {@render failed()}
   {/if}

@@ -13,6 +13,7 @@
   import { medicinesOf } from './medicines'
   import MedicineNotes from './MedicineNotes.svelte'
   import Medicines from './Medicines.svelte'
+  import Quotations from './Quotations.svelte'
   import Results from './Results.svelte'
   import { SELECTORS, type Section } from './sections'
   import { seriesOf } from './series'
@@ -35,20 +36,22 @@
   const medicines = $derived(section === 'medicines' ? medicinesOf(entries) : null)
   const listed = $derived(medicines ? [] : (alerts?.current ?? entries.filter((one) => one.isCurrent && !(all.length && one.measurement)).sort(dangerousFirst)))
   const ended = $derived((alerts ?? medicines)?.ended ?? entries.filter((one) => !one.isCurrent))
+  // A letter that was never meant to be read here is named only where the section would otherwise look empty.
+  const quotations = $derived(summary.chart.quotations(section).filter((one) => one.section || one.hasFailed || ended.length === entries.length))
+  const isQuoted = $derived(quotations.some((one) => one.section))
   const isUrgent = $derived(alerts ? alerts.warnings.length > 0 : section === 'allergies' && listed.some(isDangerous))
 </script>
 
 <section class="card" class:urgent={isUrgent} aria-labelledby={id} aria-busy={status.isLoading}>
   <h2 {id}>{label}</h2>
   {#if status.failed.length}<p class="note warning small">{told.missing(shown.list(status.failed))}</p>{/if}
-  {#if !entries.length}
-    {#if status.emptiness !== 'failed'}<p class={status.emptiness === 'notCovered' ? 'note warning small' : 'empty'}>{told.empty[status.emptiness]}</p>{/if}
+  {#if !entries.length && !isQuoted}
+    {#if status.emptiness !== 'failed'}<p class={status.emptiness === 'notCovered' ? 'note small' : 'empty'}>{told.empty[status.emptiness]}</p>{/if}
   {:else if status.isUncovered}
-    <p class="note warning small">{told.partly}</p>
-  {:else if ended.length === entries.length}
+    <p class="soft small">{told.partly}</p>
+  {:else if ended.length === entries.length && !isQuoted}
     <p class="empty">{told.noneCurrent}</p>
   {/if}
-  {#if entries.length && status.emptiness === 'noneVisible'}<p class="soft small">{told.mayBeIncomplete}</p>{/if}
   {#if entries.length && status.mayLackTests}<p class="note warning small">{told.mayLackTests}</p>{/if}
 
   {#if all.length && section === 'results'}
@@ -69,7 +72,7 @@
   {#if medicines?.rows.length}<Medicines rows={medicines.rows} />{/if}
   {#if medicines}<MedicineNotes />{/if}
   <Entries entries={listed} {label} detail={DETAILS[section]} step={isEssential ? Infinity : ROWS} />
-  {#if medicines?.rows.length && summary.chart.hospitals.length > 1}<p class="note info small">{told.severalLists}</p>{/if}
+  <Quotations {quotations} />
 
   {#if ended.length}
     <details>
@@ -77,7 +80,7 @@
       <Entries entries={ended} label="{label}: {told.ended(ended.length)}" detail={DETAILS[section]} step={50} />
     </details>
   {/if}
-  {#if status.isLoading && entries.length}
+  {#if status.isLoading && (entries.length || isQuoted)}
     <p class="empty">{told.empty.loading}</p>
   {:else if status.hasMore}
     <p class={['more row small', isEssential ? 'note warning' : 'soft']}>

@@ -28,15 +28,18 @@
     explain?: Snippet<[unknown, string]>
     /** Further warnings for the top. */
     notes?: Snippet
+    /** The hospitals whose records are not here although nothing has failed, and the reasons. */
+    absent?: { names: string[]; reasons: string[] }
     printedBy?: string
   }
 
-  const { chart, known = {}, actions, explain, notes, printedBy }: Props = $props()
+  const { chart, known = {}, actions, explain, notes, absent, printedBy }: Props = $props()
   const told = clinicalWords
   const ROWS: Record<'summary' | 'more', Section[][]> = {
-    summary: [['allergies', 'alerts'], ['medicines'], ['problems', 'letters'], ['results'], ['vitals']],
+    summary: [['results'], ['vitals'], ['letters']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
+  const FIRST_COLUMNS: Section[][] = [['allergies', 'alerts'], ['medicines'], ['problems']]
   let view = $state<keyof typeof told.views>('summary')
   let opened = $state.raw<Entry>()
 
@@ -56,7 +59,10 @@
   const stale = $derived(new Map(chart.feeds.filter((one) => one.staleTrouble).map((one) => [one.source.name, one.staleTrouble])))
   const explained = $derived([...chart.failures.keys(), ...chart.unreached, ...chart.feeds.filter((one) => one.unopened.length).map((one) => one.source.name)])
   const patchy = $derived(chart.incomplete.filter((one) => !explained.includes(one)))
-  const silent = $derived(chart.hospitals.filter((name) => !chart.failures.has(name) && !chart.entries.some((one) => one.source.name === name)))
+  const silent = $derived(chart.isLoading || (uncovered.length && chart.hospitals.length < 2) ? [] : chart.hospitals.filter((name) => !chart.failures.has(name) && !chart.entries.some((one) => one.source.name === name)))
+  const lacking = $derived([...new Set([...chart.incomplete, ...silent, ...(absent?.names ?? []), ...(uncovered.length ? [sourceWords.uncovered] : chart.isLimited ? [sourceWords.sensitive] : [])])])
+  /** A document's tables need the whole width. */
+  const isQuoting = $derived(FIRST_COLUMNS.flat().some((one) => chart.quotations(one).some(({ section }) => section && !section.isResolved && JSON.stringify(section.narrative).includes('"tag":"table"'))))
 </script>
 
 <svelte:window onbeforeprint={() => printing.begin(joinTexts([name, born, number && told.number(number)], ' · '))} onafterprint={() => printing.end()} />
@@ -71,7 +77,22 @@
   <BannerWarnings />
 </section>
 
-<ChartBar {chart} {printedBy} />
+<ChartBar {chart} {printedBy} {lacking}>
+  {#each absent?.reasons ?? [] as reason (reason)}<p>{reason}</p>{/each}
+  {#if uncovered.length || chart.isLimited}
+    <p>
+      {#if uncovered.length}{told.uncovered(uncovered.map((one) => told.sections[one]).join('; '))}{/if}
+      {#if chart.isLimited}{told.limited}{/if}
+      {told.noHint}
+    </p>
+  {/if}
+  {#if silent.length}<p>{told.nothingFrom(shown.list(silent))}</p>{/if}
+  {#if chart.hospitals.length > 1}<p>{told.sections.medicines}: {told.severalLists}</p>{/if}
+  {#snippet views()}
+    <span class="soft" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
+    {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
+  {/snippet}
+</ChartBar>
 {#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
 <CriticalValues />
 {#each chart.failures as [hospital, error] (hospital)}{@render trouble(error, hospital)}{/each}
@@ -82,27 +103,19 @@
 {/each}
 {#if patchy.length}<p class="note warning" role="status">{sourceWords.patchy(shown.list(patchy))}</p>{/if}
 {@render notes?.()}
-{#if uncovered.length || chart.isLimited}
-  <p class="note info small">
-    {#if uncovered.length}{told.uncovered(uncovered.map((one) => told.sections[one]).join('; '))}{/if}
-    {#if chart.isLimited}{told.limited}{/if}
-    {told.noHint}
-  </p>
-{/if}
-{#if silent.length && !chart.isLoading && (!uncovered.length || chart.hospitals.length > 1)}<p class="note warning">{told.nothingFrom(shown.list(silent))}</p>{/if}
-<p class="soft small unreviewed">{told.unreviewed}</p>
-
-<div class="actions">
-  {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
-  <span class="soft small" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
-</div>
 {#if view === 'timeline' && !printing.isActive}
   <Timeline />
 {:else}
+  {#if view === 'summary' || printing.isActive}
+    <div class="essentials" class:columns={!isQuoting}>
+      {#each FIRST_COLUMNS as sections (sections)}<div>{#each sections as section (section)}<SectionCard {section} />{/each}</div>{/each}
+    </div>
+  {/if}
   {#each printing.isActive || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
     <div class="grid">{#each sections as section (section)}<SectionCard {section} />{/each}</div>
   {/each}
 {/if}
+<p class="soft small unreviewed">{told.unreviewed}</p>
 {#if opened}
   {#key opened}<EntryDialog entry={opened} whose={joinTexts([name, born], ' · ')} onclose={() => (opened = undefined)} {actions} {trouble} />{/key}
 {/if}
@@ -115,6 +128,16 @@
   .about { flex-grow: 1; }
   .grid { --column: 27rem; }
   .actions { margin-top: 1rem; gap: 0.4rem; }
+  /* On a desktop, the three lists stand side by side, and each row runs on like a sentence. */
+  @media screen and (width > 64rem) {
+    .banner { margin-top: 0.5rem; }
+    .essentials :global(.card) { margin-top: 0.6rem; padding: 0.6rem 0.9rem; }
+    .columns { display: grid; grid-template-columns: repeat(3, minmax(0, 1fr)); gap: 0.6rem; }
+    .columns :global(.stacks thead) { position: absolute; width: 1px; height: 1px; overflow: hidden; clip-path: inset(50%); }
+    .columns :global(.stacks tbody tr) { display: flex; flex-wrap: wrap; align-items: baseline; column-gap: 0.5rem; padding: 0.15rem 0; }
+    .columns :global(.stacks tbody :is(th, td)) { width: auto; padding: 0; }
+    .columns :global(.stacks .date) { margin-left: auto; font-size: 0.8rem; }
+  }
   @media (max-width: 40rem) {
     .name { font-size: 1.1rem; }
     .about { font-size: 0.8rem; line-height: 1.25; }

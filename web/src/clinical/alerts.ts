@@ -74,7 +74,9 @@ export function alertKindOf(resource: FhirResource): AlertKind | undefined {
   const type = resource.resourceType
   if (isAboutAnother(resource)) return undefined
   if (type === 'Consent') return isDirective(resource) ? 'directive' : undefined
-  if (type === 'Device' || type === 'DeviceUseStatement') return 'implant'
+  if (type === 'DeviceUseStatement') return 'implant'
+  // A blood tube, or the software that wrote a document, is nobody's device.
+  if (type === 'Device') return resource.patient || matches('implantText', namesOf(resource).join()) ? 'implant' : undefined
   if (!NAMED_TYPES.includes(type)) return undefined
   const names = ['code', 'type', 'category'].flatMap((path) => valuesAt(resource, path)) as CodeableConcept[]
   if (names.some(namesDirective)) return 'directive'
@@ -132,7 +134,8 @@ function warningOf({ title, measurement, badges }: Entry): string {
 
 /** Find the alerts among the entries of all sections. Of repeated observations, only the latest counts. */
 export function alertsOf(entries: readonly Entry[]): Alerts {
-  const found = entries.filter((one) => one.alert)
+  const used = new Set(entries.filter((one) => one.alert && one.isCurrent).map((one) => one.product))
+  const found = entries.filter((one) => one.alert && !used.has(one.resource!))
   // "Not pregnant" under a local code is no alert itself, but it ends an earlier "Pregnant" under that code.
   const tests = new Set(found.flatMap((one) => one.measurement?.test ?? []))
   const repeated = entries.filter((one) => one.measurement && tests.has(one.measurement.test))
@@ -140,7 +143,8 @@ export function alertsOf(entries: readonly Entry[]): Alerts {
   const standing = found.filter((one) => one.isCurrent && (!one.measurement || latest.has(one)))
   const past = standing.filter((one) => one.alert === 'pregnancy' && isLongAgo(one))
   const current = standing.filter((one) => !past.includes(one))
-  current.sort((a, b) => KINDS.indexOf(a.alert!) - KINDS.indexOf(b.alert!))
+  const isImplanted = ({ title, detail }: Entry) => matches('implantText', `${title} ${detail}`)
+  current.sort((a, b) => KINDS.indexOf(a.alert!) - KINDS.indexOf(b.alert!) || +isImplanted(b) - +isImplanted(a))
   const labelled = (one: Entry): Entry => ({ ...one, badges: [{ text: told.longAgo, tone: '' }, ...one.badges] })
   return {
     current,

@@ -9,6 +9,8 @@ import { type Source, type SourceRecord, isExternal, isFromAnotherServer } from 
 export interface Content { mediaType: string; data: Bytes; isNarrative?: boolean }
 export interface Attachment {
   title: string
+  /** As the record states it. */
+  mediaType?: string
   /** Null if the content is kept somewhere else. Addresses in records are never contacted. */
   open(): Promise<Content | null>
 }
@@ -71,7 +73,7 @@ export function attachmentsOf(entry: Entry): Attachment[] {
   if (!resource) return [{ title: '', open: async () => record }]
   const attached = attachedTo(resource)
   if (!attached.length) return entry.section === 'letters' ? narrativesOf(resource) : []
-  return attached.map((one) => ({ title: attached.length > 1 ? (one.title ?? '') : '', open: () => fetched(entry, one) }))
+  return attached.map((one) => ({ title: attached.length > 1 ? (one.title ?? '') : '', mediaType: one.contentType, open: () => fetched(entry, one) }))
 }
 
 const BY_FIRST_BYTES: [string[], string][] = [[['\xff\xfe', '<\0'], 'utf-16le'], [['\xfe\xff', '\0<'], 'utf-16be'], [['\xef\xbb\xbf'], 'utf-8']]

@@ -6,11 +6,15 @@
  */
 
 import { XmlElement, type XmlNode, XmlText, parseXml } from '@rgrove/parse-xml'
+import type { Composition, CompositionSection } from 'fhir/r4'
 import type { Content } from './attachments'
 import type { SafeNode } from './html'
 
 export interface CdaSection {
   title: string
+  code: string
+  /** Whether its author had no information. */
+  isUnknown: boolean
   narrative: SafeNode[]
   /** Whether its author marked it, or something in it, as more confidential than normal. */
   isRestricted: boolean
@@ -106,6 +110,8 @@ function sectionsIn(parent: XmlElement, omitted: string): CdaSection[] {
     const narrative = at(section, 'text').flatMap((text) => narrativeOf(text, omitted))
     return {
       title: textIn(at(section, 'title')[0]) || (at(section, 'code')[0]?.attributes.displayName ?? ''),
+      code: at(section, 'code')[0]?.attributes.code ?? '',
+      isUnknown: 'nullFlavor' in section.attributes,
       narrative: narrative.some((one) => typeof one !== 'string' || one.trim()) ? narrative : [],
       isRestricted: elementsIn(section).some((one) => nameOf(one) !== 'component' && has(one, isRestriction)),
       sections: sectionsIn(section, omitted),
@@ -125,6 +131,24 @@ function fileIn(text?: XmlElement): Content | null {
 
 function rootIn(element: XmlElement): XmlElement | undefined {
   return nameOf(element) === 'ClinicalDocument' ? element : elementsIn(element).map(rootIn).find(Boolean)
+}
+
+/** Read the narratives of a FHIR document in XML, which needs the same parser. Null for other XML. */
+export function readXmlComposition(xml: string): Composition | null {
+  const { root } = parseXml(xml, { includeOffsets: true })
+  const [found] = root ? at(root, 'entry', 'resource', 'Composition') : []
+  const valueAt = (parent: XmlElement, name: string) => at(parent, name)[0]?.attributes.value
+  const conceptAt = (parent: XmlElement, name: string) => ({
+    coding: at(parent, name, 'coding').map((one) => ({ code: valueAt(one, 'code') })),
+  })
+  const partOf = (part: XmlElement): CompositionSection => ({
+    title: valueAt(part, 'title'),
+    code: conceptAt(part, 'code'),
+    emptyReason: conceptAt(part, 'emptyReason'),
+    text: at(part, 'text', 'div').map(({ start, end }) => ({ status: 'generated' as const, div: xml.slice(start, end) }))[0],
+    section: at(part, 'section').map(partOf),
+  })
+  return found ? ({ ...partOf(found), date: valueAt(found, 'date') } as Composition) : null
 }
 
 /** Return null for other XML, and throw if the XML is malformed. `omitted` stands in for embedded images. */

@@ -2,6 +2,8 @@
 
 import { equal } from '../core/bytes'
 import { withContained } from './contained'
+import { readDocument } from './document-sections'
+import { type DocumentContent, QUOTING, type Quotation, documentsToRead, quotationsOf } from './documents'
 import { type Entry, type Loaded, entryOf, newestFirst, resourceOf } from './entries'
 import { RecordIndex, refersToProduct } from './references'
 import { OLDER_COUNT, SECTIONS, SELECTORS, type Section, homeOf } from './sections'
@@ -35,6 +37,9 @@ class Feed {
   /** When the load began on which everything that is shown was last current. A file has no such time. */
   loadedMs = $state<number>()
   isRefreshing = $state(false)
+  /** The documents that the summary quotes. Null for one that could not be read. */
+  documents = $state.raw(new Map<SourceRecord, DocumentContent | null>())
+  isReadingDocuments = $state(false)
   /** For each section: how many records were wanted so far, and the keys of those that came. */
   private readonly pages = new Map<Section, { count: number; keys: Set<string> }>()
   private readonly relayed = new Map<string, Source>()
@@ -86,7 +91,22 @@ class Feed {
     } catch (error) {
       this.staleTrouble = error
     }
+    await this.readDocuments(kind)
     if (kind !== 'watch') this.isRefreshing = false
+  }
+
+  /** Fetching a file is an access, which the periodic check must not make. It leaves such a document named as not read. */
+  private async readDocuments(kind?: RefreshKind): Promise<void> {
+    for (const entry of documentsToRead(this.entries)) {
+      const [known, type] = [this.documents.get(entry.record), entry.resource?.resourceType]
+      // A stored Composition refers to records that may have arrived or changed since.
+      const isDue = known === undefined || type === 'Composition' || (known === null && kind === 'asked')
+      if (!isDue || this.isClosed) continue
+      this.isReadingDocuments ||= kind !== 'watch'
+      const content = kind === 'watch' && type === 'DocumentReference' ? null : await readDocument(entry, this.entries).catch(() => null)
+      this.documents = new Map(this.documents).set(entry.record, content)
+    }
+    this.isReadingDocuments = false
   }
 
   /** Put a section's new page in place of its old ones. Records that have not changed keep their entries. */
@@ -121,6 +141,7 @@ class Feed {
   private async read(wanted: Wanted): Promise<void> {
     const waiting = new Set(wanted.map((one) => one.section))
     const beganMs = Date.now()
+    this.isReadingDocuments = waiting.has('letters')
     try {
       for await (const page of this.source.load(wanted)) {
         if (this.isClosed) return
@@ -134,6 +155,7 @@ class Feed {
     }
     for (const section of waiting) this.update(section, { state: 'failed' })
     if (SECTIONS.every((one) => this.progress[one].state !== 'failed')) this.trouble = null
+    await this.readDocuments()
   }
 
   private add({ section, records, coverage, hasMore, hasGaps, isDeferred, missing = [] }: Page): void {
@@ -240,7 +262,28 @@ export class Chart {
   }
 
   get isLoading(): boolean {
-    return SECTIONS.some((one) => this.status(one).isLoading)
+    return this.isReadingDocuments || SECTIONS.some((one) => this.status(one).isLoading)
+  }
+
+  get isReadingDocuments(): boolean {
+    return this.feeds.some((one) => one.isReadingDocuments)
+  }
+
+  /** Return what documents add to a section. A record that has its own current row is not repeated. */
+  quotations(name: Section): Quotation[] {
+    if (!QUOTING.includes(name)) return []
+    const contents = new Map(this.feeds.flatMap((one) => [...one.documents]))
+    const listed = new Set(this.of(name).filter((one) => one.isCurrent).map((one) => one.record))
+    return quotationsOf(this.of('letters'), name, (one) => contents.get(one.record)).flatMap((one) => {
+      if (!one.section) return this.isReadingDocuments && !one.hasFailed ? [] : one
+      const entries = one.section.entries.filter(({ record }) => !listed.has(record))
+      return entries.length || !one.section.isResolved ? { ...one, section: { ...one.section, entries } } : []
+    })
+  }
+
+  mayBeBornOn(date: string): boolean {
+    const known = this.of('patient').map(({ resource }) => String((resource?.resourceType === 'Patient' && resource.birthDate) || ''))
+    return !known.length || known.some((one) => one.startsWith(date) || date.startsWith(one))
   }
 
   /** Whether the permission may hide some records of the sections that it covers. */

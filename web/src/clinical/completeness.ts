@@ -1,6 +1,7 @@
 /** Say whether a section is complete, given that some of its records are loaded with another. */
 
 import type { Chart, SectionStatus } from './chart.svelte'
+import { QUOTING } from './documents'
 import type { Section } from './sections'
 
 export interface Completeness extends SectionStatus {
@@ -14,7 +15,19 @@ const WORST_FIRST = ['loading', 'failed', 'notLoaded', 'notCovered', 'noneVisibl
 /** A pregnancy or a pacemaker can be recorded as a problem, and a forbidden drug as a prescription. */
 const WITH_ALERTS: Section[] = ['alerts', 'problems', 'medicines', 'latest']
 
+/** Nothing is "recorded" only if all letters are known, and no document has, or may have, this section. */
+function withDocuments(chart: Chart, section: Section): Completeness {
+  const [own, letters] = [chart.status(section), chart.status('letters')]
+  const isLoading = own.isLoading || letters.isLoading || chart.isReadingDocuments
+  const failed = [...new Set([...own.failed, ...letters.failed])]
+  const mayBeElsewhere = letters.emptiness !== 'noneRecorded' || chart.quotations(section).length > 0
+  const reasons = [own.emptiness, isLoading && 'loading', failed.length > 0 && 'failed', mayBeElsewhere && 'noneVisible']
+  const emptiness = WORST_FIRST.find((reason) => reasons.includes(reason))!
+  return { ...own, isLoading, failed, emptiness, unfinished: [section], mayLackTests: false }
+}
+
 export function completenessOf(chart: Chart, section: Section): Completeness {
+  if (QUOTING.includes(section)) return withDocuments(chart, section)
   if (section !== 'alerts') {
     const [own, latest] = [chart.status(section), chart.status('latest')]
     const dependsOnLatest = (section === 'results' || section === 'vitals') && own.hasMore
@@ -27,7 +40,8 @@ export function completenessOf(chart: Chart, section: Section): Completeness {
   }
   const all = WITH_ALERTS.map((one) => chart.status(one))
   const failed = [...new Set([...all, chart.status('results')].flatMap((one) => one.failed))]
-  const reasons = [...all.map((one) => one.emptiness), failed.length > 0 && 'failed']
+  const mayBeQuoted = chart.quotations('problems').length > 0
+  const reasons = [...all.map((one) => one.emptiness), failed.length > 0 && 'failed', mayBeQuoted && 'noneVisible']
   return {
     ...all[0]!,
     isLoading: all.some((one) => one.isLoading),

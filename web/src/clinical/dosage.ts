@@ -52,24 +52,30 @@ function lengthText(length?: Quantity): string {
 
 const countText = (least?: number, most?: number) => (least ? joinTexts([least, most], '–') : most ? `≤ ${most}` : '')
 
-function frequencyText(repeat: TimingRepeat): string {
+function frequencyText(repeat: TimingRepeat, prescribed: string): string {
   const { frequency, frequencyMax, period, periodMax, periodUnit } = repeat
   if (!period && !periodMax) return frequency || frequencyMax ? `${countText(frequency, frequencyMax)}×` : ''
   const occasions = listOf<string>(repeat.when ?? repeat.timeOfDay).length || 1
   const implied = occasions * ((periodUnit === 'wk' && listOf(repeat.dayOfWeek).length) || 1)
+  const isUnstated = !frequency && !frequencyMax && !repeat.when && !repeat.timeOfDay && !repeat.dayOfWeek
+  // A frequency that we assume could contradict the prescriber's text.
+  if (isUnstated && prescribed) return told.period(durationText(period, periodMax, periodUnit))
   const times = countText(frequency ?? (frequencyMax ? undefined : implied), frequencyMax)
   const isDaily = period === 1 && periodUnit === 'd' && !periodMax
+  // Danish records count once for each time of day. "Morning, with a meal" is one time.
+  const dayTimes = repeat.timeOfDay ?? listOf(repeat.when).filter((one) => /^(MORN|NOON|AFT|EVE|NIGHT)/.test(one))
+  if (isDaily && times === '1' && dayTimes.length > 1) return told.everyDay
   return isDaily ? told.daily(times) : told.every(times, durationText(period, periodMax, periodUnit))
 }
 
-function repeatText(repeat: TimingRepeat): string {
+function repeatText(repeat: TimingRepeat, prescribed = ''): string {
   const dayOf = (code: string) =>
     WEEKDAYS.includes(code) ? weekday.format(Date.UTC(2024, 0, 1 + WEEKDAYS.indexOf(code))) : code
   const offset = repeat.offset ? `(${repeat.offset} min)` : ''
   const duration = durationText(repeat.duration, repeat.durationMax, repeat.durationUnit)
   const [count, length] = [countText(repeat.count, repeat.countMax), lengthText(repeat.boundsDuration)]
   return joinTexts([
-    frequencyText(repeat),
+    frequencyText(repeat, prescribed),
     ...listOf(repeat.dayOfWeek).map(dayOf),
     ...listOf(repeat.timeOfDay).map((time) => time.replace(/(?<=^\d\d:\d\d):00$/, '')),
     ...listOf(repeat.when).map((code) => `${termOf(told.when, code)} ${offset}`.trim()),
@@ -82,9 +88,9 @@ function repeatText(repeat: TimingRepeat): string {
   ])
 }
 
-function timingText({ repeat, code, event }: Timing = {}): string {
+function timingText({ repeat, code, event }: Timing = {}, prescribed = ''): string {
   const abbreviated = codesOf(code).flatMap((one) => ABBREVIATIONS.get(one) ?? [])[0]
-  const [structured, named] = [repeatText(repeat ?? {}), abbreviated && repeatText(abbreviated)]
+  const [structured, named] = [repeatText(repeat ?? {}, prescribed), abbreviated && repeatText(abbreviated)]
   const isRepeated = named !== undefined && structured.split(', ').includes(named)
   const own = abbreviated ? [!isRepeated && named, code?.text] : [conceptText(code)]
   return joinTexts([...own, structured, ...listOf(event).map(momentText)])
@@ -108,7 +114,7 @@ export function dosageText(dosage: Dosage & MedicationAdministrationDosage): str
   ]
   const structured = [
     ...[dosage, ...listOf(dosage.doseAndRate)].map(amountText),
-    timingText(dosage.timing),
+    timingText(dosage.timing, dosage.text),
     ...[dosage.route, dosage.site, dosage.method].map((one) => conceptText(one)),
     reason ? `${told.asNeeded} (${reason})` : dosage.asNeededBoolean && told.asNeeded,
     limits.some(Boolean) && told.most(shown.list(limits.filter(Boolean))),

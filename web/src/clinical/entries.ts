@@ -8,7 +8,7 @@ import type { FhirResource } from 'fhir/r4'
 import { type AlertKind, alertKindOf, describeConsent, describeDeviceUse } from './alerts'
 import { describeAllergy } from './allergies'
 import { type DrugIdentity, drugName } from './drugs'
-import { factsOf, hasMore, namesOf, valuesAt } from './facts'
+import { factsOf, hasMore, namesOf, qualifiersOf, valuesAt } from './facts'
 import { conceptText, joinTexts, spanOf } from './fhir'
 import { type Measurement, measurementOf } from './measurements'
 import { describeMedicine } from './medicines'
@@ -41,7 +41,7 @@ export interface Entry extends Loaded, Description {
   timeMs: number
   isCurrent: boolean
   alert?: AlertKind
-  /** The report that contains this result. */
+  /** The report or document that contains this record. */
   container?: Entry
 }
 
@@ -104,7 +104,7 @@ function complete(plain: Entry, resource: FhirResource, index: RecordIndex<Loade
   const parts = described.product ? [resource, described.product] : [resource]
   if (isAboutAnother(resource)) badges.unshift(warning(told.notThePatient))
   if (parts.some((one) => one.implicitRules || JSON.stringify(one).includes('"modifierExtension":'))) badges.push(warning(told.modified))
-  badges.push(...described.badges)
+  badges.push(...qualifiersOf(parts).map(warning), ...described.badges)
   if (hasMore(resource, plain.date, described.product)) badges.push({ text: told.more, tone: '' })
   return {
     ...plain, ...described, isCurrent, badges,

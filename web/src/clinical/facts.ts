@@ -117,6 +117,17 @@ export function dataText(value: unknown, name: string): string {
   return texts.find(Boolean) ?? (datum.unit || typeof datum.code !== 'string' ? '' : conceptText({ coding: [datum] }))
 }
 
+/** Put the modifier extensions at any depth into words. One of them turns a Dutch prescription into an order to stop. */
+export function qualifiersOf(element: unknown): string[] {
+  if (!isObject(element)) return []
+  const own = listOf(element.modifierExtension).filter(isObject).flatMap((one) => {
+    const name = Object.keys(one).find((key) => key.startsWith('value'))
+    const value = name && dataText(one[name], name)
+    return value ? `${String(one.url).replace(/.*\/(ext-)?/, '')}: ${value}` : []
+  })
+  return [...own, ...Object.values(element).flatMap(qualifiersOf)]
+}
+
 const textsAt = (resource: FhirResource, path: string) => valuesAt(resource, path).map((one) => dataText(one, path))
 
 /** Return everything that names a record of a type that has no description of its own. The first is its title. */

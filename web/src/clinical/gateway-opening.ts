@@ -1,7 +1,7 @@
 /**
  * Open a chart at a gateway with as few searches as possible, because in an emergency or at another member each search is
- * an access on the chain. One search has the essential sections and the alerts, and one the results and vital signs. The
- * rest loads only on request.
+ * an access on the chain. One search has the essential sections and the alerts, one the results and vital signs, and one
+ * the letters, which may hold allergies and critical results. The rest loads only on request.
  */
 
 import type { FhirResource } from 'fhir/r4'
@@ -34,7 +34,6 @@ class FewSearches {
     private readonly source: GatewaySource,
     private readonly get: Get,
     private readonly patient: string,
-    private readonly further: readonly Section[],
   ) {}
 
   async *load(wanted: Wanted): AsyncGenerator<Page> {
@@ -51,15 +50,26 @@ class FewSearches {
     const together = await this.essentials(wanted.map((one) => one.section))
     this.isOpen = true
     yield* together
-    const left = wanted.filter((one) => !together.some(({ section }) => section === one.section))
+    const letters = wanted.filter((one) => one.section === 'letters')
+    const left = wanted.filter((one) => !letters.includes(one) && !together.some(({ section }) => section === one.section))
     const isSearched = ({ section }: Wanted[number]) =>
-      SELECTORS[section].isEssential || this.further.includes(section) || this.source.wasSearched(section)
+      SELECTORS[section].isEssential || this.source.wasSearched(section)
     const unasked = left.filter((one) => !isSearched(one))
     yield* unasked.filter((one) => !isMeasured(one.section)).map(({ section }) => this.pageOf(section))
     yield* this.source.load(
       left.filter(isSearched),
       unasked.filter((one) => isMeasured(one.section)),
     )
+    if (letters.length) yield* this.letters(letters)
+  }
+
+  /** One search suffices unless there are many letters. Then each type is searched for its newest. */
+  private async *letters(wanted: Wanted): AsyncGenerator<Page> {
+    if (this.source.wasSearched('letters')) return yield* this.source.load(wanted)
+    const { status, body } = await this.get(`Patient/${this.patient}/$everything?_type=${typesOf('letters').join()}&_count=50`)
+    const resources = resourcesOf(body)
+    if (status !== 200 || nextOf(body) || resources.some(isWarning)) return yield* this.source.load(wanted)
+    yield { ...this.pageOf('letters', { resources, server: serverIn(body) }), hasMore: false }
   }
 
   /** Return the pages of the sections that one search has given, which may be none. */
@@ -105,14 +115,12 @@ class FewSearches {
   }
 }
 
-/** The sections in `further` are loaded at once too. */
 export function withFewSearches(
   source: GatewaySource,
   get: Get,
   patient: string,
-  further: readonly Section[] = [],
 ): Source & { renew: Read } {
-  const searches = new FewSearches(source, get, patient, further)
+  const searches = new FewSearches(source, get, patient)
   return {
     name: source.name,
     load: (wanted) => searches.load(wanted),

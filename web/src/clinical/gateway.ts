@@ -4,6 +4,7 @@ import { type Bytes, utf8 } from '../core/bytes'
 import { unpack } from '../core/codec'
 import { Unavailable } from '../core/errors'
 import { bytes, number, row } from '../core/rows'
+import { LOINC, codesIn } from './codes'
 import { type Json, codesOf, listOf } from './fhir'
 import { type Found, PrioritySearch } from './gateway-priorities'
 import { SECTIONS, SELECTORS, type Section } from './sections'
@@ -32,6 +33,7 @@ const PAGE_MAX = 200
 const AGES = [7, 30, 120, 365, 730, 1461, 2922, 5844]
 const search = (type: string, date?: string, query = ''): Search => ({ type, date, query })
 const withDrug = (type: string, date: string) => search(type, date, `_include=${type}:medication`)
+const SUMMARIES = search('DocumentReference', 'date', `type=${encodeURIComponent(codesIn('summaryLoinc').map((code) => `${LOINC}|${code}`).join())}`)
 const SEARCHES: Record<Section, Search[]> = {
   patient: [search('Patient')],
   allergies: [search('AllergyIntolerance', 'date')],
@@ -165,6 +167,8 @@ export class GatewaySource implements Source {
     for (const queue of queues) {
       for (let found = 0; queue.length && found < count; ) found += await this.step(queue, count, page)
     }
+    // The newest summary counts however many letters have followed it.
+    if (section === 'letters' && !this.left.has(section) && queues[0]!.length) await this.step([SUMMARIES], 1, page)
     this.left.set(section, queues.map((queue) => queue.map((one) => ({ ...one, isRestarted: false }))))
     this.searched.add(section)
     for (const { key } of page.records) this.delivered.add(key)
@@ -215,7 +219,7 @@ export class GatewaySource implements Source {
   private queryOf(current: Search, count: number): string {
     const whose = this.patient && `${current.type === 'Patient' ? '_id' : 'patient'}=${encodeURIComponent(this.patient)}`
     const size = Math.min(Math.max(count, 50), PAGE_MAX)
-    return [whose, current.query, ...periodQuery(current), current.date && `_sort=-${current.date}`, `_count=${size}`].filter(Boolean).join('&')
+    return [whose, current.query, ...periodQuery(current), current.date && `_sort=-${current.date}`, `_count=${size}`, '_total=none'].filter(Boolean).join('&')
   }
 }
 

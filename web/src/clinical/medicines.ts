@@ -35,7 +35,10 @@ export function describeMedicine(record: MedicineRecord, drug: Medication | unde
   const title = conceptText(record.medicationCodeableConcept) || (drug && drugName(drug)) || display
   const badges: Badge[] = includesWords(title, display) ? [] : [{ text: told.alsoNamed(display), tone: 'warning' }]
   if (record.resourceType === 'MedicationRequest' && ['proposal', 'plan', 'option'].includes(record.intent)) {
-    badges.push({ text: record.intent === 'plan' ? told.statuses.planned : told.statuses.proposed, tone: 'warning' })
+    // US Core records a medicine that the patient takes at home as a reported plan.
+    const isReported = record.intent === 'plan' && (record.reportedBoolean || record.reportedReference)
+    const text = record.intent === 'plan' ? told.statuses.planned : told.statuses.proposed
+    badges.push(isReported ? { text: told.reported, tone: '' } : { text, tone: 'warning' })
   }
   const dosages = isOrder(record)
     ? dosagesOf(record)

@@ -51,13 +51,13 @@ export function sectionOf(resourceClass: string, type: string): Section {
   return SECTIONS.find((one) => holds(SELECTORS[one])) ?? 'other'
 }
 
-const HOMES: Partial<Record<string, Section>> = { ServiceRequest: 'visits', DocumentReference: 'letters' }
+const HOMES: Partial<Record<string, Section>> = { ServiceRequest: 'visits', DocumentReference: 'letters', Composition: 'letters', DiagnosticReport: 'letters' }
 
 /** Return the section that lists a record which arrived with the records of `loadedIn`. */
 export function homeOf(resource: FhirResource | null, loadedIn: Section): Section {
   if (resource?.resourceType === 'Medication') return 'drugs'
   if (!SELECTORS[loadedIn].priority) return loadedIn
-  if (resource?.resourceType !== 'Observation') return HOMES[resource?.resourceType ?? ''] ?? 'other'
+  if (resource?.resourceType !== 'Observation') return HOMES[resource?.resourceType ?? 'DocumentReference'] ?? 'other'
   return JSON.stringify(resource.category ?? null).includes('"vital-signs"') ? 'vitals' : 'results'
 }
 

@@ -1,29 +1,17 @@
-<!-- At the top of a chart: every hospital whose records are not in it, and why. -->
+<!-- At the top of a chart: the hospitals that have failed or are awaited, and doubts about who the patient is. -->
 <script lang="ts">
   import { type Snippet } from 'svelte'
   import { identityOf } from '../clinical/fhir'
   import { shown, words } from '../words'
-  import { type HospitalState, type WholeChart } from './whole-chart.svelte'
+  import { absentIn } from './absences'
+  import { type WholeChart } from './whole-chart.svelte'
   import { told } from './words'
 
   const { whole, explain }: { whole: WholeChart; explain: Snippet<[unknown, string]> } = $props()
   const said = told.hospitals
   const { chart, hospitals } = $derived(whole)
 
-  /** Our gateway may have brought the records of a hospital that was not asked directly. */
-  const isRelayed = (id: string) => hospitals.some((one) => one.place?.merged.includes(id))
-  const absent = $derived(hospitals.filter((one) => !chart.hospitals.includes(one.name)))
-  const namesIn = (...states: HospitalState[]) =>
-    absent.filter((one) => states.includes(one.state)).map((one) => one.name)
-  const isEmpty = (name: string) => !chart.isLoading && !chart.incomplete.includes(name)
-  const serverOnly = $derived(hospitals.filter((one) => one.place?.gateway === 'unconnected' && !isRelayed(one.id)))
-  const warnings = $derived([
-    { sentence: said.doubtful, names: namesIn('doubtful') },
-    { sentence: said.unconnected, names: namesIn('unconnected') },
-    { sentence: said.unlinked, names: namesIn('unlinked') },
-    { sentence: said.serverUnasked, names: serverOnly.map((one) => one.name) },
-  ])
-  const none = $derived([...namesIn('none'), ...namesIn('relayed').filter(isEmpty)])
+  const doubtful = $derived(absentIn(whole, 'doubtful'))
   const people = $derived(
     chart.of('patient').map((one) => ({
       ...identityOf(one.resource?.resourceType === 'Patient' ? one.resource : {}),
@@ -45,10 +33,7 @@
 {#each hospitals.filter((one) => one.state === 'awaited') as { id, name, link } (id)}
   <p class="note warning" role="status"><strong>{said.awaited(name)}</strong> {link?.problem}.</p>
 {/each}
-{#each warnings.filter((one) => one.names.length) as { sentence, names } (sentence)}
-  <p class="note warning" role="status">{sentence(shown.list(names))}</p>
-{/each}
+{#if doubtful.length}<p class="note warning" role="status">{said.doubtful(shown.list(doubtful))}</p>{/if}
 {#if hasOtherNames}
   <p class="note warning">{said.names(named.map((one) => `${one.name} (${one.at})`).join('; '))}</p>
 {/if}
-{#if none.length}<p class="note info small">{said.none(shown.list(none))}</p>{/if}

@@ -5,6 +5,7 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
+  import { absencesOf } from './absences'
   import EmergencyNotes from './EmergencyNotes.svelte'
   import HospitalNotes from './HospitalNotes.svelte'
   import SecondSignature from './SecondSignature.svelte'
@@ -23,6 +24,7 @@
   const name = $derived(identityOf(chart.of('patient')[0]?.resource ?? found.patient ?? {}).name)
   const tabTitle = $derived(joinTexts([name, chartWords.number(found.number ?? id), told.charts.heading], ' · '))
 
+  const absent = $derived(absencesOf(whole))
   const behind = $derived(chart.feeds.filter((feed) => feed.unopened.length))
   const waiting = $derived(
     behind.map(({ source, unopened }) =>
@@ -64,10 +66,10 @@
   {#if reader.purpose === 'BTG'}<EmergencyNotes {whole} organisation={me.organisation} />{/if}
 {/snippet}
 
-<div class="row">
+<div class="row chart-title">
   <Title text={told.charts.heading} {tabTitle} />
   {#if reader.purpose === 'BTG'}<span class="badge danger">{told.fields.emergency}</span>{/if}
-  <button class="close" onclick={onclose}>{told.charts.close}</button>
+  <button class="close quiet" onclick={onclose}>{told.charts.close}</button>
 </div>
 {#each whole.hospitals as hospital (hospital.id)}
   {#if hospital.need && hospital.place?.pid}
@@ -85,11 +87,12 @@
 {#if hasFailed}
   {#each chart.failures as [hospital, error] (hospital)}{@render explain(error, hospital)}{/each}
   {@render notes()}
+  {#each absent.reasons as reason (reason)}<p class="note info">{reason}</p>{/each}
   <p class="lead">{told.charts.nothing}</p>
   <p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>
 {:else}
   {#if isNameless}<p class="note warning">{told.charts.nameless}</p>{/if}
-  <Summary {chart} {known} {explain} {notes} printedBy={me.name} />
+  <Summary {chart} {known} {explain} {notes} {absent} printedBy={me.name} />
 {/if}
 
 <style>

@@ -72,5 +72,5 @@
 {/if}
 
 <style>
-  .row, .note { margin-bottom: 1rem; }
+  .note { margin-bottom: 1rem; }
 </style>

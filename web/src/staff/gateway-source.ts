@@ -35,7 +35,7 @@ export function gatewaySource(reader: Reader, name: string, place: Place, member
   const whole = new GatewaySource(name, get, patient, staffCoverage(place.coverage))
   // Another member grants no leases, so there too each search is a line in the patient's log.
   const isEmergency = reader.purpose === 'BTG'
-  const source = isOwn && !isEmergency ? whole : withFewSearches(whole, get, patient, isEmergency ? [] : ['letters'])
+  const source = isOwn && !isEmergency ? whole : withFewSearches(whole, get, patient)
   return {
     name,
     isWatched: false,

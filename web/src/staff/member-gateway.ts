@@ -35,12 +35,14 @@ const parse = (data: Bytes) => JSON.parse(new TextDecoder().decode(data)) as Res
 function searchOf(path: string, query: URLSearchParams): Search | null {
   if (path === `Patient/${THE_PATIENT}/$everything` && !query.has('_typeFilter')) {
     const types = (query.get('_type') ?? '').split(',').filter((one) => one !== 'Medication')
-    return { types, parameters: [], count: null, sort: '' }
+    // Letters can be large, so they come in pages.
+    const count = types.includes('DiagnosticReport') ? Number(query.get('_count')) : null
+    return { types, parameters: [], count, sort: '' }
   }
   if (!/^[A-Za-z]+$/.test(path)) return null
   const sort = query.has('_include') ? '' : null
   const isOurs = ([name, value]: [string, string]) =>
-    value === THE_PATIENT || ['_count', '_include'].includes(name) || (name === '_sort' && sort !== null)
+    value === THE_PATIENT || ['_count', '_include', '_total'].includes(name) || (name === '_sort' && sort !== null)
   const parameters = [...query].filter((one) => !isOurs(one))
   return { types: [path], parameters, count: Number(query.get('_count') ?? PAGE_SIZE), sort }
 }

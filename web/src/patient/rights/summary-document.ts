@@ -5,6 +5,8 @@ import { alertsOf } from '../../clinical/alerts'
 import { allergiesOf } from '../../clinical/allergies'
 import { type Chart } from '../../clinical/chart.svelte'
 import { completenessOf } from '../../clinical/completeness'
+import type { Quotation } from '../../clinical/documents'
+import type { SafeNode } from '../../clinical/html'
 import { type Badge, type Entry, dangerousFirst } from '../../clinical/entries'
 import { dateText, identityOf, joinTexts, momentText } from '../../clinical/fhir'
 import { medicinesOf, unlistedDoses, unmatchedStops } from '../../clinical/medicines'
@@ -98,8 +100,31 @@ function contentsOf(chart: Chart, section: Section): { rows: Paragraph[]; ended:
   }
 }
 
+function plainText(node: SafeNode): string {
+  if (typeof node === 'string') return node.replace(/\s+/g, ' ')
+  const inner = node.children.map(plainText).join('')
+  if (['s', 'del', 'details'].includes(node.tag)) return `[${clinicalWords.documents.deleted(inner)}]`
+  if (['td', 'th'].includes(node.tag)) return `${inner.trim()} | `
+  if (node.tag === 'sup') return `^${inner}`
+  return /^(b|strong|i|em|u|ins|sub)$/.test(node.tag) ? inner : `\n${inner}\n`
+}
+
+function quoted(chart: Chart, { document, section, birthDate }: Quotation): Paragraph[] {
+  const told = clinicalWords.documents
+  const source = joinTexts([document.title, document.source.name, dateText(document.date), section?.title], ' · ')
+  if (!section) return paragraph('small', `${told.unread} ${source}`)
+  const text = section.narrative.map(plainText).join('').replace(/[ |]*\n\s*/g, '\n').trim()
+  return [
+    ...paragraph('related', `${told.from} ${source}`),
+    ...paragraph('danger', birthDate && !chart.mayBeBornOn(birthDate) && told.otherBirth(dateText(birthDate))),
+    ...section.entries.flatMap((one) => rowOf(one)),
+    ...paragraph('quotation', !section.isResolved && (text || clinicalWords.letter.noNarrative)),
+  ]
+}
+
 function sectionOf(chart: Chart, section: Section, hasGaps: boolean): Paragraph[] {
   const { rows, ended } = contentsOf(chart, section)
+  rows.push(...chart.quotations(section).flatMap((one) => quoted(chart, one)))
   const { failed, hasMore, mayLackTests, emptiness } = completenessOf(chart, section)
   const isEmpty = !rows.length && !ended.length
   const empty = clinicalWords.empty[hasGaps && emptiness === 'noneRecorded' ? 'noneVisible' : emptiness]
