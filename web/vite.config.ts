@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { brotliCompressSync, constants } from 'node:zlib'
 import { svelte } from '@sveltejs/vite-plugin-svelte'
 import { type Plugin, defineConfig } from 'vite'
@@ -18,6 +18,8 @@ const PDF_FILES = {
   'LICENSE_JBIG2.txt': 'wasm/LICENSE_JBIG2',
   'LICENSE_OPENJPEG.txt': 'wasm/LICENSE_OPENJPEG',
   'LICENSE_FOXIT.txt': 'standard_fonts/LICENSE_FOXIT',
+  // Without these, text in a Japanese, Chinese or Korean font that is not embedded is left out in silence.
+  ...Object.fromEntries(readdirSync('node_modules/pdfjs-dist/cmaps').map((name) => [`cmaps/${name}`, `cmaps/${name}`])),
 }
 
 /** The files that PDF.js fetches by name (src/clinical/pdf.ts), with their sources. */

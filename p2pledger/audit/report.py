@@ -1,5 +1,7 @@
 """Render an accounting of disclosures as HTML or PDF, with the same content."""
 
+import re
+import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -27,6 +29,8 @@ _EXEMPTIONS: Mapping[Exemption, str] = {
 }
 _BEYOND_LATIN_1 = {ord(sign): byte for byte in range(0x80, 0xA0) for sign in bytes([byte]).decode("cp1252", "ignore")}
 """Maps the extra characters of Windows-1252, such as the curly apostrophe, to the Latin-1 codes that fpdf accepts."""
+_SHAPED = re.compile("[\u0900-\u0dff\u0f00-\u109f\u1780-\u18af]")
+"""The scripts of South Asia, Tibet, Myanmar, Cambodia and Mongolia, whose letters join or change places."""
 _WIDTHS = (22, 28, 32, 28)
 _LINE_MM, _ROW_LINES_MAX, _CELL_CHARACTERS_MIN = 3.6, 68, 8
 """A page holds that many lines of a row, and wrapping leaves at least that many characters on an average line."""
@@ -84,13 +88,13 @@ def _html_section(section: _Section, columns: Sequence[str]) -> str:
 def pdf_in(language: Language, accounting: Accounting, font: Path | None = None) -> bytes:
     """Render a PDF in the given language. Text outside Western European scripts needs a TrueType `font`.
 
-    Raises InvalidInput if the built-in font cannot render some text, or if `font` is not a usable font.
+    Raises InvalidInput if some text cannot be written correctly, or if `font` is not a usable font.
     """
     pdf = _document(language, accounting, font)
 
     def write(size: int, text: str) -> None:
         pdf.set_font(size=size)
-        pdf.write(text=_printable(f"{text}\n", font))
+        pdf.write(text=_printable(f"{text}\n", pdf))
 
     write(18, language.say("accounting.title"))
     write(10, "45 CFR 164.528\n")
@@ -101,7 +105,7 @@ def pdf_in(language: Language, accounting: Accounting, font: Path | None = None)
         write(13, section.heading)
         write(10, section.says)
         pdf.set_font(size=8)
-        columns, *rows = ([_printable(cell, font) for cell in row] for row in (_columns(language), *section.rows))
+        columns, *rows = ([_printable(cell, pdf) for cell in row] for row in (_columns(language), *section.rows))
         for fits, some in groupby(rows, _fits_on_a_page):
             (_pdf_table if fits else _pdf_paragraphs)(pdf, columns, some)
     pdf.ln()
@@ -147,9 +151,10 @@ def _document(language: Language, accounting: Accounting, font: Path | None) -> 
             self.set_y(-12)
             self.set_font(size=8)
             text = language.say("accounting.footer", title=title, pid=accounting.pid.hex(), page=self.page_no())
-            self.cell(w=0, text=_printable(text, font), align="C")
+            self.cell(w=0, text=_printable(text, self), align="C")
 
     pdf = Document()
+    pdf.alias_nb_pages("")  # Otherwise the text "{nb}" becomes the number of pages.
     pdf.set_title(title)
     pdf.set_lang(language.code)
     pdf.set_creation_date(datetime.fromtimestamp(accounting.made_ms // 1000, UTC))
@@ -167,8 +172,19 @@ def _document(language: Language, accounting: Accounting, font: Path | None) -> 
     return pdf
 
 
-def _printable(text: str, font: Path | None) -> str:
-    if font is not None:
+def _printable(text: str, pdf: "FPDF") -> str:
+    """Return a text as the current font takes it. Raise InvalidInput if it would be garbled or left blank."""
+    from fpdf.fonts import TTFFont
+
+    text = unicodedata.normalize("NFC", text).replace("\t", " ")
+    if _SHAPED.search(text) or any(unicodedata.bidirectional(one) in ("R", "AL") for one in set(text)):
+        raise InvalidInput(
+            f"{text.strip()!r} is in a right-to-left or joined script, which the PDF cannot write with any font; "
+            "use html, and print that"
+        )
+    if isinstance(font := pdf.current_font, TTFFont):
+        if any(ord(one) not in font.cmap for one in set(text) - {"\n", "\r"}):
+            raise InvalidInput(f"{text.strip()!r} has letters that the font lacks; pass another --font, or use html")
         return text
     built_in = text.translate(_BEYOND_LATIN_1)
     try:

@@ -72,7 +72,8 @@ class OfficerDocuments:
         except InvalidInput as error:
             raise InvalidInput(
                 "the PDF's font cannot write this text; save the web page and print that, "
-                "or ask your operator to give this server a TrueType font with --font"
+                "or ask your operator to give this server a TrueType font with --font (no font helps with Arabic "
+                "or Hebrew)"
             ) from error
 
     async def _log_context(self, log: VerifiedLog) -> LogContext:

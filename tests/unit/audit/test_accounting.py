@@ -10,6 +10,8 @@ from html import unescape
 from typing import Any
 
 import pytest
+from fontTools.fontBuilder import FontBuilder
+from fontTools.pens.ttGlyphPen import TTGlyphPen
 from msgspec.structs import replace
 
 from p2pledger.audit.accounting import ORAL_MS_MAX, Accounting, ProvenLog, Suspension, account
@@ -289,6 +291,35 @@ def test_letters_that_the_font_lacks_are_named(tmp_path: Any) -> None:
     broken.write_bytes(b"no font")
     with pytest.raises(InvalidInput, match="not a TrueType font"):
         to_pdf(found, broken)
+
+
+def font_with(letters: str, path: Any) -> Any:
+    """Write a TrueType font that has blank glyphs for Windows-1252 and these letters."""
+    names = {ord(one): f"uni{ord(one):04X}" for one in bytes(range(32, 256)).decode("cp1252", "ignore") + letters}
+    font, order = FontBuilder(1000), [".notdef", *names.values()]
+    font.setupGlyphOrder(order)
+    font.setupCharacterMap(names)
+    font.setupGlyf({one: TTGlyphPen(None).glyph() for one in order})
+    font.setupHorizontalMetrics(dict.fromkeys(order, (500, 0)))
+    font.setupHorizontalHeader()
+    font.setupNameTable({"familyName": "Blank", "styleName": "Regular"})
+    font.setupOS2()
+    font.setupPost()
+    font.save(path)
+    return path
+
+
+def test_a_name_is_written_correctly_or_the_pdf_is_refused(tmp_path: Any) -> None:
+    font = font_with("Ş山田محمدכהן", tmp_path / "font.ttf")
+
+    def written(name: str, font: Any = font) -> bytes:
+        return to_pdf(accounted(*rows_of(legal()), addresses={"Amt Agency": name}), font)
+
+    assert all(f"<{ord(one):04X}>".encode() in written("Şahin 山田") for one in "Ş山田")
+    for name, reason in {"佐藤": "the font lacks", "محمد": "right-to-left", "כהן": "right-to-left"}.items():
+        with pytest.raises(InvalidInput, match=reason):
+            written(name)
+    assert b"{nb}" in zlib.decompressobj().decompress(written("{nb}", None).partition(b"stream\n")[2])
 
 
 def test_a_table_has_a_row_for_each_decision() -> None:

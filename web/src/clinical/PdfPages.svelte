@@ -26,7 +26,7 @@
     </p>
   {/if}
   {#await drawing then text}
-    {#if text}<details open={matchMedia('(max-width: 40rem)').matches}><summary>{told.text}</summary><pre>{text}</pre></details>{/if}
+    {#if text}<details open={matchMedia('(max-width: 40rem)').matches}><summary>{told.text}</summary><pre dir="auto">{text}</pre></details>{/if}
   {:catch}
     <p class="note error" role="alert">{told.cannotShow}</p>
   {/await}

@@ -5,7 +5,7 @@ import { type Bytes } from '../core/bytes'
 
 declare const trustedTypes: { createPolicy<P>(name: string, policy: P): P } | undefined
 
-/** vite.config.ts copies the worker, the decoders for scans and the symbol fonts here. */
+/** vite.config.ts copies the worker, the decoders for scans, the character maps and the symbol fonts here. */
 const FILES = new URL('./pdf/', location.href).href
 const LONG_SIDE_PX = 2000
 const own = { createScriptURL: (_: string) => `${FILES}worker.js` }
@@ -23,7 +23,7 @@ export async function openPdf(data: Bytes, closed: AbortSignal): Promise<Pdf> {
   const port = new Worker(policy.createScriptURL(''), { type: 'module' })
   closed.addEventListener('abort', () => port.terminate())
   const broken = new Promise<never>((_, fail) => port.addEventListener('error', fail))
-  const loading = getDocument({ data: data.slice(), worker: PDFWorker.create({ port }), useWasm: false, wasmUrl: FILES, standardFontDataUrl: FILES, stopAtErrors: true })
+  const loading = getDocument({ data: data.slice(), worker: PDFWorker.create({ port }), useWasm: false, wasmUrl: FILES, standardFontDataUrl: FILES, cMapUrl: `${FILES}cmaps/`, stopAtErrors: true })
   const document = await Promise.race([loading.promise, broken])
   return {
     pages: document.numPages,
