@@ -105,15 +105,15 @@ class PortalAnswer(Record, frozen=True):
 PORTAL_BODY_S = 10.0
 
 
-async def portal_body(request: Request) -> bytes:
+async def portal_body(request: Request, bytes_max: int = PORTAL_REQUEST_BYTES_MAX) -> bytes:
     """Read a signed request. Raises InvalidInput if it is too large, too slow or cut off."""
     body = b""
     try:
         with trio.fail_after(PORTAL_BODY_S):
             async for piece in request.stream():
                 body += piece
-                if len(body) > PORTAL_REQUEST_BYTES_MAX:
-                    raise InvalidInput(f"the request is larger than the limit of {PORTAL_REQUEST_BYTES_MAX} bytes")
+                if len(body) > bytes_max:
+                    raise InvalidInput(f"the request is larger than the limit of {bytes_max} bytes")
     except (trio.TooSlowError, ClientDisconnect) as error:
         raise InvalidInput("the request did not arrive completely") from error
     return body

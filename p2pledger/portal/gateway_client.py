@@ -8,8 +8,10 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
+from p2pledger.health.consent.proxies import READING
 from p2pledger.http import client as http
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.federation_wire import CHART_PATH, OCTETS, REQUEST_BYTES_MAX, AskChart
 from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.http.portal_wire import (
     PORTAL_PATH,
@@ -27,6 +29,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 READS_PER_MINUTE = 240
 """The limit per visitor. Opening a chart takes about twenty reads."""
 CANNOT_COSIGN = "is too old to take a second signature. Ask for an upgrade, or in an emergency break the glass"
+_SIGNATURE_BYTES = 64
 _RELAYED_MAX = 16
 _TIMEOUT_S = 90.0
 _NO_GATEWAY = Fault(503, "transient", "The gateway does not answer.")
@@ -68,14 +71,28 @@ class PortalGateway:
             raise Outage("the FHIR gateway does not answer; tell your operator") from error
 
 
+async def _for_proxy(gateways: Mapping[bytes, PortalGateway], signed: bytes) -> tuple[int, bytes, str]:
+    """Pass on a step of `http/federation_wire.py`, and return the status, the body and the gateway's URL."""
+    search = decode(AskChart, signed[_SIGNATURE_BYTES:], REQUEST_BYTES_MAX).search
+    if search.purpose not in READING or search.custodian not in gateways:
+        raise InvalidInput("this portal relays only proxies' reads, to the gateways in --gateway")
+    headers = {"Content-Type": OCTETS, "Authorization": f"Reader {search.reader.hex()}"}
+    gateway = gateways[search.custodian]
+    return *await gateway.post(CHART_PATH, headers, signed), gateway.base.rstrip("/")
+
+
 def patients_route(gateways: Mapping[bytes, PortalGateway], visitor: Callable[[HTTPConnection], str]) -> Route:
-    """Return the route that relays patients' reads to their organisations' gateways."""
+    """Return the route that relays the reads of patients, and with `?proxy` of their proxies, to the gateways."""
     rate, relayed = WindowRateLimiter(READS_PER_MINUTE, 60), trio.Semaphore(_RELAYED_MAX)
 
     async def relay(request: Request) -> Response:
         if not rate.take(visitor(request), trio.current_time()):
             return PlainTextResponse("too many requests; wait a minute", 429, _HEADERS)
         try:
+            if "proxy" in request.query_params:
+                data = await portal_body(request, REQUEST_BYTES_MAX)
+                async with relayed:
+                    return Response(encode(await _for_proxy(gateways, data)), headers=_HEADERS)
             signed = decode(SignedPortalRead, await portal_body(request), PORTAL_REQUEST_BYTES_MAX)
             if signed.read.staff is not None or signed.read.organisation not in gateways:
                 raise InvalidInput("this portal relays only patients' reads, to the gateways in --gateway")

@@ -1,13 +1,17 @@
-"""Check that a request comes from a reader at one of the members that may read here."""
+"""Check that a request comes from a reader at one of the members that may read here, or from a patient's proxy."""
 
 from dataclasses import dataclass
 
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.consent import proxies
 from p2pledger.health.consent.evaluator import Reader
+from p2pledger.health.identity import directory, guardian_state
+from p2pledger.health.identity.directory import Identity
 from p2pledger.http.errors import RequestError
 from p2pledger.http.federation_wire import AskRecords, FindPatient
+from p2pledger.judge.chain_judge import CopiedChain
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
@@ -22,10 +26,11 @@ _DUMMY_KEY = SigningKey(bytes(32))
 
 @dataclass(frozen=True, slots=True)
 class Guests:
-    """Identifies the readers from the members in `overlay.welcome`."""
+    """Identifies the readers from the members in `overlay.welcome`, and the proxies who use the portal."""
 
     directory: MemberDirectory
     welcome: frozenset[bytes]
+    admits_proxies: bool = False
 
     async def requester(self, request: AskRecords | FindPatient, colleague: AccountKey | None = None) -> Requester:
         """Return the reader as the chain knows them. Raise DENIED, whatever the reason, if they may not read here."""
@@ -33,6 +38,10 @@ class Guests:
         is_ours = request.custodian == self.directory.custodian.organisation
         if not is_ours or abs(now_ms - request.asked_ms) > _CLOCK_SKEW_MS:
             raise RequestError(DENIED)
+        if isinstance(request, AskRecords) and (proxy := await self._proxy(request, now_ms)) is not None:
+            keys = PersonKeys(proxy.organisation, proxy.did, _DUMMY_KEY, BoxKey(bytes(32)))
+            reader = Reader(proxy.did, proxy.organisation, (), (), False, False)
+            return Requester(keys, reader, request.purpose, now_ms + _OFFER_MS, guest_key=request.reader, is_proxy=True)
         try:
             found = await self.directory.custodian.reader(request.reader)
         except Rejected as error:
@@ -51,3 +60,15 @@ class Guests:
             guest_key=request.reader,
             colleague=colleague,
         )
+
+    async def _proxy(self, request: AskRecords, now_ms: int) -> Identity | None:
+        """Return the reader if they may read for this patient now, and their key is not frozen as stolen."""
+        if not self.admits_proxies or request.purpose not in proxies.READING:
+            return None
+        chain = (await self.directory.chart(request.pid)).judge.chain
+        if not isinstance(chain, CopiedChain):  # Only the copy of the state can judge a proxy.
+            return None
+        if proxies.acting(request.pid, request.reader, "read", now_ms, chain.state) is None:
+            return None
+        found = directory.identity_by_key(request.reader, chain.state)
+        return None if found is None or guardian_state.is_frozen(found.did, now_ms, chain.state) else found

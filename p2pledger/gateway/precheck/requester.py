@@ -51,6 +51,8 @@ class Requester:
     queued: QueuedReader | None = None
     """The reader's entry in the staff list, while it waits for the chain."""
     is_over_quota: bool = False
+    is_proxy: bool = False
+    """Whether this guest may read for the patient whom the request names, and so needs no consent."""
 
     @property
     def applicant(self) -> Applicant:

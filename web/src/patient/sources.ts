@@ -87,14 +87,20 @@ export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => vo
   return file ? { name: source.name, load: (wanted) => source.load(wanted), binary: (id) => source.binary(id) } : source
 }
 
+/** Send a signed request to a hospital's gateway, through that hospital's portal. */
+export async function postToGateway(ledger: Patient['ledger'], hospital: Bytes, signed: Bytes, query = ''): Promise<Bytes> {
+  const address = new URL(`./gateway${query}`, ledger.serverOf(hex(hospital)))
+  const answer = await fetch(address, { method: 'POST', body: concat(signed), signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
+  if (!answer) throw new Unavailable('the gateway does not answer')
+  return new Uint8Array(answer)
+}
+
 /** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */
 export async function askGateway({ ledger, persona }: Patient, wallet: Wallet, target: string): Promise<Bytes> {
   const read = [persona.organisation, target, ledger.nowMs() + SIGNED_FOR_MS, null]
   const body = concat(pack([read, persona.account, await persona.sign(said('p2pl/portal-read/1', ledger.chain, pack(read)))]))
-  const address = new URL('./gateway', ledger.serverOf(hex(persona.organisation)))
-  const sealed = await fetch(address, { method: 'POST', body, signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
-  if (!sealed) throw new Unavailable('the gateway does not answer')
-  return boxOpener(boxSecrets(wallet, persona.organisation)[0]!)(new Uint8Array(sealed)) ?? fail('an answer that does not open')
+  const sealed = await postToGateway(ledger, persona.organisation, body)
+  return boxOpener(boxSecrets(wallet, persona.organisation)[0]!)(sealed) ?? fail('an answer that does not open')
 }
 
 const gatewaySource = (patient: Patient, wallet: Wallet): Source =>

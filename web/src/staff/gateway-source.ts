@@ -1,10 +1,11 @@
 /** A practitioner's source for the records on one hospital's FHIR server, behind our own gateway or another member's. */
 
+import { THE_PATIENT } from '../clinical/federation'
 import { GatewaySource, type Get, staffCoverage } from '../clinical/gateway'
 import { withFewSearches } from '../clinical/gateway-opening'
 import { type Source } from '../clinical/source'
 import { type Reader } from './conversation'
-import { THE_PATIENT, memberGateway } from './member-gateway'
+import { memberGateway } from './member-gateway'
 import { type Member, type Place } from './places'
 import { RelayedRecords } from './relayed-records'
 import { Declined } from './server'

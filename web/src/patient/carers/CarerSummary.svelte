@@ -1,7 +1,8 @@
-<!-- The clinical summary from the vaults at which a carer may read, and what else she may do with these records. -->
+<!-- The clinical summary from the hospitals at which a carer may read, and what else she may do with these records. -->
 <script lang="ts">
   import { onMount } from 'svelte'
   import { Chart } from '../../clinical/chart.svelte'
+  import { federatedGateway } from '../../clinical/federation'
   import { type Source } from '../../clinical/source'
   import Summary from '../../clinical/Summary.svelte'
   import { equal } from '../../core/bytes'
@@ -10,17 +11,26 @@
   import { shown, words } from '../../words'
   import { consentWords } from '../consent-words'
   import CorrectionForm from '../rights/CorrectionForm.svelte'
+  import { parseExact } from '../rights/exact-json'
+  import { type Collector, collectWith } from '../rights/gateway-records'
   import Rights from '../rights/Rights.svelte'
   import { type Sender } from '../rights/sending'
   import { type Downloads, gathering } from '../rights/whole-record'
   import { rightsWords } from '../rights/words'
   import { type Appointment, personaFor } from './appointments'
+  import { carerExchange, carerGatewaySource } from './gateway-reading'
   import { carerSource, collectAsCarer } from './reading'
+
+  interface Reading {
+    source: Source
+    appointment: Appointment
+    download(collector: Collector): Promise<void>
+  }
 
   const { name, wallet, appointments }: { name: string; wallet: Wallet; appointments: Appointment[] } = $props()
   const chart = new Chart()
-  let sources = $state.raw<{ source: Source; appointment: Appointment }[]>([])
-  /** The hospitals that have records outside a vault. A gateway serves patients and staff, but not proxies. */
+  let sources = $state.raw<Reading[]>([])
+  /** The hospitals whose portal offers neither a vault nor a gateway. */
   let closed = $state.raw<string[]>()
   let turn: Promise<unknown> = Promise.resolve()
 
@@ -42,15 +52,15 @@
       ...(appointments.some((one) => one.isLimited) ? [consentWords.carers.powers.limited] : []),
     ],
     async fetchWholeRecord(onFetched) {
-      const found = await Promise.all(sources.map(({ appointment }) => fetchFrom(appointment, onFetched)))
+      const found = await Promise.all([...Map.groupBy(sources, (one) => one.source.name)].map(([at, some]) => fetchFrom(at, some, onFetched)))
       const gaps = new Set([...found.flatMap((one) => one.gaps), ...downloads.knownGaps()])
       return { holdings: found.flatMap((one) => one.holdings), gaps: [...gaps] }
     },
   }
 
-  async function fetchFrom(appointment: Appointment, onFetched: (count: number) => void) {
-    const { holdings, gaps, lacks, collect } = gathering(appointment.hospital.name, onFetched)
-    await collect((collector) => collectAsCarer(appointment, inTurn, collector))
+  async function fetchFrom(hospital: string, readings: Reading[], onFetched: (count: number) => void) {
+    const { holdings, gaps, lacks, collect } = gathering(hospital, onFetched)
+    for (const { download } of readings) await collect(download)
     if (!gaps.length && !holdings.some((one) => one.records.length)) lacks('nothing')
     return { holdings, gaps }
   }
@@ -72,12 +82,16 @@
     const offered = await self.ledger
       .recordSources(hospital.organisation)
       .catch(() => ({ vault: true, gateway: false }))
-    if (offered.vault) {
-      const source = carerSource(appointment, inTurn)
-      sources = [...sources, { source, appointment }]
+    function read(source: Source, download: Reading['download']) {
+      sources = [...sources, { source, appointment, download }]
       void chart.add(source)
     }
-    return offered.gateway || !offered.vault ? [hospital.name] : []
+    if (offered.vault) read(carerSource(appointment, inTurn), (into) => collectAsCarer(appointment, inTurn, into))
+    if (offered.gateway) {
+      const get = federatedGateway(carerExchange(appointment, inTurn), parseExact)
+      read(carerGatewaySource(appointment, inTurn), (into) => collectWith(get, into))
+    }
+    return offered.gateway || offered.vault ? [] : [hospital.name]
   }
 
   onMount(() => {

@@ -2,7 +2,7 @@
 
 import { SELECTORS, type Section } from '../../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../../clinical/source'
-import { demand, equal, random } from '../../core/bytes'
+import { type Bytes, demand, equal, random } from '../../core/bytes'
 import { type Value, pack, unpack } from '../../core/codec'
 import { said, x25519 } from '../../core/crypto'
 import { sourceOf } from '../../core/decoding'
@@ -32,14 +32,18 @@ export type InTurn = <T>(work: () => Promise<T>) => Promise<T>
 
 const keyOf = ({ batchId, index }: RecordRef) => recordKey(batchId, index)
 
-/** Sign and send a request that the vault has drafted, unless it is about somebody else. */
-async function requestAccess({ self, pid, hospital }: Appointment, drafted: DraftedAccess): Promise<Access> {
-  const { accessId: id, scopeCommit, purpose } = drafted.request
-  demand(equal(drafted.request.pid, pid) && PURPOSES.includes(purpose), 'another request')
-  const secret = random(32)
+/** Sign and send a request that the hospital has drafted, unless it is about somebody else. */
+export async function submitAccess({ self, pid }: Appointment, request: DraftedAccess['request'], key: Bytes) {
+  demand(equal(request.pid, pid) && PURPOSES.includes(request.purpose), 'another request')
+  const possession = pack([key, request.accessId, request.scopeCommit])
+  const proof = await self.persona.sign(said('p2pl/access-pop/1', self.ledger.chain, possession))
+  await self.ledger.submit(self.persona, sourceOf(request).toSpliced(KEY_AND_PROOF_AT, 2, key, proof))
+}
+
+async function requestAccess(appointment: Appointment, drafted: DraftedAccess): Promise<Access> {
+  const [{ pid, hospital }, id, secret] = [appointment, drafted.request.accessId, random(32)]
   const key = x25519.getPublicKey(secret)
-  const proof = await self.persona.sign(said('p2pl/access-pop/1', self.ledger.chain, pack([key, id, scopeCommit])))
-  await self.ledger.submit(self.persona, sourceOf(drafted.request).toSpliced(KEY_AND_PROOF_AT, 2, key, proof))
+  await submitAccess(appointment, drafted.request, key)
   const about = { id, pid, custodian: hospital.organisation, salt: drafted.salt, scope: drafted.scope.map(sourceOf) }
   return { ...about, secret, key, denial: null, sealed: [] }
 }

@@ -77,8 +77,12 @@ function* binariesOf(records: readonly SourceRecord[]): Generator<string> {
 }
 
 /** `ask` returns the gateway's encoded answer to a read or search. Throws Unavailable and ProofError. */
-export async function collectFromGateway(ask: (target: string) => Promise<Bytes>, collector: Collector): Promise<void> {
-  const get: Get = async (target) => exactAnswer(await ask(target))
+export function collectFromGateway(ask: (target: string) => Promise<Bytes>, collector: Collector): Promise<void> {
+  return collectWith(async (target) => exactAnswer(await ask(target)), collector)
+}
+
+/** `get` must keep the digits of decimals, as `parseExact` does. */
+export async function collectWith(get: Get, collector: Collector): Promise<void> {
   const { status, body } = await get('Patient')
   if (status === 204) return // The hospital's server has no chart of this patient.
   const patients =

@@ -1,0 +1,61 @@
+"""A proxy reads on the upstream server what her powers cover, once the chain has logged it."""
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.health.access.contracts import pop_bytes
+from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
+from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.http.federation_wire import (
+    CHART_PATH,
+    OCTETS,
+    AskChart,
+    AskRecords,
+    ChartOffer,
+    ChartPage,
+    SealedPage,
+    sign_request,
+)
+from p2pledger.primitives.codec import decode
+from tests.unit.gateway.place import observation
+from tests.unit.gateway.test_limited_proxy import DEED
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.test_portal_access import with_portal
+from tests.unit.health.world import FOREVER_MS
+
+
+@pytest.mark.slow
+async def test_a_proxy_reads_within_her_powers_and_only_while_she_has_them(tmp_path: Path) -> None:
+    async with with_portal(tmp_path, rules=4) as (place, gateway):
+        child = place.patient("child", observation("pulse"), observation("virus", **HIV))
+        carer, chain = place.people["ann"], place.chain.chain
+
+        async def post(search: AskRecords) -> tuple[int, bytes]:
+            signed = sign_request(AskChart(search), carer.signing, chain)
+            return await gateway.post(CHART_PATH, {"Content-Type": OCTETS}, signed)
+
+        async def reads(pid: bytes = child.did) -> list[str] | int:
+            search = AskRecords(
+                child.organisation, carer.account, pid, "PWATRNY", place.chain.now_ms, ("Observation",), ()
+            )
+            status, body = await post(search)
+            if status != 200:
+                return status
+            offer, key = decode(ChartOffer, body, 2**20).offer, carer.box.public
+            for one in offer.requests:
+                proof = carer.signing.sign(pop_bytes(chain, key, one.access_id, one.scope_commit))
+                place.submit(carer, replace(one, reader_eph_x25519=key, pop=proof))
+            sealed = decode(SealedPage, (await post(replace(search, note=offer.note)))[1], 2**20)
+            page = decode(ChartPage, carer.box.open(sealed.data), 2**20).page
+            return sorted(json.loads(one)["id"] for one in page.items)
+
+        assert await reads() == 403
+        place.submit(child, ProxyGrant(child.did, carer.did, "attorney", ("read",), 0, FOREVER_MS, DEED))
+        assert (await reads(), await reads(place.people["bob"].did)) == (["pulse", "virus"], 403)
+        place.submit(child, ProxyLimit(child.did, carer.did, "withheld"))
+        assert await reads() == ["pulse"]
+        place.submit(child, ProxyRevoke(child.did, carer.did))
+        assert await reads() == 403
