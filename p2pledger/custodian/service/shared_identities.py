@@ -44,6 +44,11 @@ class SharedIdentities:
         usable = (one for one in bare if len(one[1]) <= TEXT_MAX and not is_placeholder(one[1]))
         return [one for one in usable if one[0] in self._systems]
 
+    def typed(self, number: str, birth_date: str) -> SharedIdentity:
+        """Return the identity of somebody who has this number in any shared system."""
+        identifiers = self.shared([(system, number) for system in sorted(self._systems)])
+        return SharedIdentity(tuple(identifiers[:IDENTIFIERS_MAX]), birth_date)
+
     async def of(self, pid: bytes) -> SharedIdentity:
         """Return a patient's shared identifiers and birth date, without any that somebody else has too."""
 

@@ -5,7 +5,7 @@ from her emergency card. Otherwise the hospital is asked by the identifiers that
 hospital separately, so one that is down delays no other.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 import msgspec
@@ -16,11 +16,13 @@ from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.http.federation_wire import FindPatient
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
 from p2pledger.portal.staff.chart_lookup import ChartCall, ChartLookup, ChartPlace
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.member_searches import MemberGateway
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, Unavailable
@@ -30,6 +32,8 @@ from p2pledger.vault.summary_wire import CosignersReply, FindCosigners
 
 LOCATING_S = 30.0
 """How long a hospital has to answer before the chart says that it has not."""
+STRANGERS_PER_HOUR = 30
+"""How often one person may ask one hospital for a stranger at this server: enough for an accident, too few to guess."""
 
 
 class LocateForm(Record, frozen=True):
@@ -44,12 +48,44 @@ class LocateForm(Record, frozen=True):
     confirmation: str | None
 
 
+class StrangerForm(Record, frozen=True):
+    """An emergency search at one hospital, for a patient whom ours need not know."""
+
+    account: AccountKey
+    hospital: Bytes16
+    reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
+    number: Annotated[str, Meta(min_length=1, max_length=256)]
+    """In a system of `vault.identifiers`."""
+    birth_date: Annotated[str, Meta(pattern=r"^\d{4}-\d\d-\d\d\Z")]
+
+
 @dataclass(frozen=True, slots=True)
 class ChartLocator:
     """Finds the charts of one organisation's practitioners' patients."""
 
     charts: ChartLookup
     identities: SharedIdentities
+    _strangers: WindowRateLimiter = field(default_factory=lambda: WindowRateLimiter(STRANGERS_PER_HOUR, 3600))
+
+    async def serve_stranger(self, person: SignedIn, browser: BrowserConnection) -> None:
+        """Send the browser the patient's id at a hospital or None, and whether it was asked. Raises as `serve` does.
+
+        A wrong date of birth, and her ban on breaking the glass, look like an unknown number.
+        """
+        form, requests = await browser.receive(StrangerForm), self.charts.requests
+        await requests.require_entitled(person, form.account, "BTG", form.reason)
+        if not self._strangers.take((person.subject, form.hospital), trio.current_time()):
+            raise InvalidInput(
+                f"you have searched other hospitals {STRANGERS_PER_HOUR} times within an hour; ask a colleague"
+            )
+        signer = BrowserSigner(requests.employer, requests.confirmations, browser, form.account)
+        asked = LocateForm(form.account, form.hospital, Bytes16(bytes(16)), "BTG", form.reason, None)
+        identity = self.identities.typed(form.number, form.birth_date)
+        with trio.fail_after(LOCATING_S):
+            found = await _Search(self.charts, self.identities, person, asked, signer).find(identity)
+        text, pids = f"{form.number} {form.birth_date}", [*filter(None, [found.pid])]
+        await SearchLog(requests.employer).add(person, text, pids, is_emergency=True)
+        await browser.send("found", found.pid, found.outcome != "unsupported")
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Send the browser a `ChartPlace`. Raises InvalidInput, Unavailable, PeerFault, StoreError and TooSlowError."""
@@ -83,7 +119,7 @@ class _Search:
         if not is_connected:
             return ChartPlace(hospital.hex(), absence="unconnected")
         identity = await self._identity_of(known)
-        found = await self._find(identity) if identity.identifiers else ChartFound("unsupported")
+        found = await self.find(identity)
         if found.pid is None:
             absence = (
                 "unlinked" if found.outcome == "unsupported" else "none" if found.outcome == "found" else found.outcome
@@ -104,9 +140,11 @@ class _Search:
             return SharedIdentity()
         return SharedIdentity(tuple(self.identities.shared(theirs.identifiers)), theirs.birth_date)
 
-    async def _find(self, identity: SharedIdentity) -> ChartFound:
+    async def find(self, identity: SharedIdentity) -> ChartFound:
         """Ask the hospital's vault service, and then its gateway, which also knows patients who are not enrolled."""
         form = self.form
+        if not identity.identifiers:
+            return ChartFound("unsupported")
         found = await self._ask_vault(form.hospital, None, identity)
         if found.outcome in ("found", "doubtful") or form.hospital not in self.charts.member_gateways:
             return found

@@ -39,6 +39,7 @@ from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
+from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
 from p2pledger.portal.staff.search_log import SearchLog
@@ -56,6 +57,8 @@ _SEARCH_LETTERS_MIN = 2
 _NAME = re.compile(r"^\D*$|[^\W\d]{3}[\s,]|[\s,][^\W\d]{3}")
 """Text without a digit, or with a word of its own."""
 _MEMBERS_S = 2.0
+_GATEWAY_S = 15.0
+"""How long our own gateway may keep the other sources of a chart waiting."""
 
 
 class ChartCall(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,8 +97,9 @@ class ChartPlace(msgspec.Struct, rename="camel"):
     in `ChartFound`. The other two mean that the hospital was not asked: `unlinked` because the patient has no
     identifier that both hospitals use, and `unconnected` because this server does not have the hospital's address."""
     is_in_vault: bool = True
-    gateway: Literal["own", "member", "unconnected"] | None = None
-    """Set if the hospital's FHIR server may have records. It is `unconnected` if this server cannot ask for them."""
+    gateway: Literal["own", "member", "unconnected", "silent"] | None = None
+    """Set if the hospital's FHIR server may have records. It is `unconnected` if this server cannot ask for them,
+    and `silent` if our own gateway does not answer."""
     fhir_id: str | None = None
     """The patient's id at our own gateway."""
     merged: list[str] = msgspec.field(default_factory=list)
@@ -127,13 +131,19 @@ class ChartLookup:
     async def find(self, person: SignedIn, call: FindCall) -> dict[str, Any]:
         """Return the patient who has this number or id, or else those who share the number or match this name."""
         await self.requests.require_entitled(person, call.key, call.purpose, call.reason)
-        system = await self._gateway_system(person, call)
-        pids = await self._by_number(call.text)
+        try:
+            with trio.fail_after(_GATEWAY_S):
+                system = await self._gateway_system(person, call)
+            pids, is_silent = await self._by_number(call.text), False
+        except (Outage, trio.TooSlowError):  # The other sources still open.
+            system, pids, is_silent = None, await self._enrolled_as(call.text), True
         patient = await self.requests.employer.identity(pids[0]) if len(pids) == 1 else None
         if patient is None or patient.kind != "patient":
             found = await (self._among(call, pids) if len(pids) > 1 else self._by_name(call))
             await self._log_search(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
-            return {"exact": None, "gatewaySystem": system, **found}
+            if call.purpose == "BTG":  # The browser may go on to ask them for a stranger.
+                found["hospitals"] = await self._hospitals(self.requests.employer.wallet().organisation)
+            return {"exact": None, "gatewaySystem": system, "isGatewaySilent": is_silent, **found}
         await self._log_search(person, call, [patient.did])
         return {
             "exact": msgspec.to_builtins(await self.locate(person, call, patient)),
@@ -158,14 +168,25 @@ class ChartLookup:
         place.coverage = await self.query(call, None if confirmation is None else confirmation.signer).of(pid)
         if covers_any(place.coverage):
             place.number, place.patient = await self._number(pid), await self._describe(call, pid)
-        system = await self._gateway_system(person, call)
+        try:
+            with trio.fail_after(_GATEWAY_S):
+                return await self._with_gateway(person, call, patient, replace(place))
+        except (Outage, trio.TooSlowError):
+            is_in_vault = place.has_offline_note or await self.names.has_records(pid)
+            return replace(place, gateway="silent", is_in_vault=is_in_vault)
+
+    async def _with_gateway(
+        self, person: SignedIn, call: ChartCall, patient: Identity, place: ChartPlace
+    ) -> ChartPlace:
+        """Add what our own gateway has of a patient's chart."""
+        pid, system = patient.did, await self._gateway_system(person, call)
         place.fhir_id = None if system is None else await self._identifier(system, pid)
         if place.fhir_id is not None:
             merged = await self._merged_members(person, call)
             place.merged = [one.hex() for one in merged if one != patient.organisation]
             has_more = patient.organisation not in merged and await self.names.has_records(pid)
             place.gateway, place.is_in_vault = "own", has_more or place.has_offline_note
-            place.need = None if confirmation else await self._need(person, call, pid)
+            place.need = None if call.confirmation else await self._need(person, call, pid)
             place.coverage = await self._coverage_at_gateway(person, call, pid, place.coverage)
         return place
 
@@ -248,6 +269,15 @@ class ChartLookup:
             found = await trio.to_thread.run_sync(employer.directory.find, TypedNumber(employer.people, number.value))
         else:
             found = await employer.candidates(number)
+        return [one.pid for one in found] or [*filter(None, [number.pid])]
+
+    async def _enrolled_as(self, text: str) -> list[bytes]:
+        """Return who has this number, without asking the FHIR server for patients who are not enrolled yet."""
+        try:
+            number = TypedNumber.parse(text)
+        except InvalidInput:
+            return []
+        found = await trio.to_thread.run_sync(self.requests.employer.directory.find, number)
         return [one.pid for one in found] or [*filter(None, [number.pid])]
 
     async def _among(self, call: FindCall, pids: Sequence[bytes]) -> dict[str, Any]:

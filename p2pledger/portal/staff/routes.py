@@ -152,6 +152,7 @@ class StaffRoutes:
         conversations: dict[str, _Conversation] = {
             "ask": self.requests.serve,
             "locate": self.locator.serve,
+            "find-stranger": self.locator.serve_stranger,
             "member-search": MemberSearches(self.requests, self.charts.member_gateways).serve,
         }
         return [

@@ -57,4 +57,7 @@ async def test_the_consoles_find_patients_whom_no_gateway_has_seen(tmp_path):
         object.__setattr__(gateway, "base", place.url)  # This one refuses the consoles.
         assert (await desk("8"))["pid"] == roth["pid"]
         assert (await call(*clerk, "desk/enrol", patient="10")).status_code == 503
+        chart = (await search("8", "BTG", "unconscious"))["exact"]
+        assert (chart["pid"], chart["gateway"]) == (roth["pid"], "silent")
+        assert (await search("10", "BTG", "unconscious"))["isGatewaySilent"]
         nursery.cancel_scope.cancel()

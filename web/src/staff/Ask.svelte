@@ -8,7 +8,7 @@
   import { Task } from '../parts/task.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
-  import { words } from '../words'
+  import { shown, words } from '../words'
   import PatientChart from './PatientChart.svelte'
   import { Declined, FACTOR_NEEDED, type Me, SIGNED_OUT, signInAgain } from './server'
   import { type Found, findPatient } from './sources'
@@ -82,7 +82,7 @@
   {#if !isEmergency || me.hasFreshFactor}
     <form class="card narrow" {onsubmit}>
       <label class="field">{told.charts.query} <input required autocomplete="off" spellcheck="false" maxlength="512" aria-describedby="search-hint" bind:value={text} /></label>
-      <p id="search-hint" class="soft small">{told.charts.hint}</p>
+      <p id="search-hint" class="soft small">{told.charts.hint} {isEmergency ? told.charts.stranger : ''}</p>
       {#if isEmergency}
         <label class="field">{told.charts.reason} <textarea required rows="3" maxlength="1000" spellcheck="false" bind:value={reason}></textarea></label>
       {:else}
@@ -112,6 +112,8 @@
       {:else}
         <p><strong>{told.charts.nobody}</strong></p>
       {/if}
+      {#if found.isGatewaySilent}<p class="note warning">{told.charts.gatewaySilent}</p>{/if}
+      {#if found.unasked?.length}<p class="note warning">{told.charts.unasked(shown.list(found.unasked))}</p>{/if}
       {#if !found.isComplete}<p class="note warning">{told.charts.incomplete}</p>{/if}
       <p class="empty small">{told.charts.limits}</p>
     </div>

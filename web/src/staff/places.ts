@@ -1,10 +1,11 @@
 /** Where each hospital keeps a patient's chart (p2pledger/portal/staff/chart_locator.py). */
 
 import { type Coverage } from '../clinical/source'
-import { fail, unhex } from '../core/bytes'
+import { fail, hex, unhex } from '../core/bytes'
 import { type Value } from '../core/codec'
-import { text } from '../core/rows'
+import { bytes, text } from '../core/rows'
 import { type Reader, converse } from './conversation'
+import { Declined } from './server'
 
 /** An organisation that may keep records. */
 export interface Member {
@@ -20,7 +21,7 @@ export interface Place {
   pid: string | null
   absence: Absence | null
   isInVault: boolean
-  gateway: 'own' | 'member' | 'unconnected' | null
+  gateway: 'own' | 'member' | 'unconnected' | 'silent' | null
   fhirId: string | null
   merged: string[]
   coverage: Record<string, Coverage>
@@ -37,6 +38,22 @@ export async function locate(reader: Reader, hospital: string, pid: string): Pro
   let place: Place | undefined
   for await (const { fields } of converse(reader, 'locate', form)) place = JSON.parse(text(fields[0])) as Place
   return place ?? fail('no answer about the hospital')
+}
+
+/** In an emergency, ask every hospital for a national number. Return her ids, and the hospitals that could not say. */
+export async function findStranger(reader: Reader, hospitals: readonly Member[], number: string, born: string) {
+  const [pids, unasked] = [[] as string[], new Set(hospitals.map((one) => one.name))]
+  async function ask({ id, name }: Member) {
+    const form = [reader.persona.account, unhex(id), reader.reason, number, born]
+    for await (const { fields } of converse(reader, 'find-stranger', form)) {
+      if (fields[0]) pids.push(hex(bytes(fields[0])))
+      if (fields[1]) unasked.delete(name)
+    }
+  }
+  const failures = (await Promise.allSettled(hospitals.map(ask))).filter((one) => one.status === 'rejected')
+  const refusal = failures.find(({ reason }) => reason instanceof Declined && reason.status < 500)
+  if (refusal && !pids.length) throw refusal.reason
+  return { pids, unasked: [...unasked] }
 }
 
 /** The same practitioner without the emergency: what they read needs a permission, and no review. */

@@ -4,14 +4,14 @@ import { type Json, identityOf } from '../clinical/fhir'
 import { type Get, nextOf, readAnswer, resourcesOf } from '../clinical/gateway'
 import { hex } from '../core/bytes'
 import { type Reader } from './conversation'
-import { type Member, type Place } from './places'
+import { type Member, type Place, findStranger } from './places'
 import { Declined, ask, post } from './server'
 import { type Link } from './whole-chart.svelte'
 import { told } from './words'
 
 /** Searching for `key` finds exactly this patient. */
 export interface Match { key: string; number: string | null; patient: Json; aliases?: string[] }
-export interface Found { exact: Place | null; hospitals?: Member[]; links?: Link[]; matches: Match[]; isComplete: boolean }
+export interface Found { exact: Place | null; hospitals?: Member[]; links?: Link[]; matches: Match[]; isComplete: boolean; isGatewaySilent?: boolean; unasked?: string[] }
 
 const MATCHES_MAX = 20
 const callOf = ({ persona, purpose, reason, confirmation }: Reader) => ({ account: hex(persona.account), purpose, reason, confirmation })
@@ -26,6 +26,11 @@ export async function findPatient(reader: Reader, typed: string): Promise<Found>
   if (/^[0-9a-f]{32}(,[0-9a-f]{32})+$/i.test(typed.trim())) return findCard(reader, typed.trim().split(','))
   const text = typed.trim().replace(/(?<=^|[\s,])(\d\d?)\.(\d\d?)\.(\d{4})(?=$|[\s,])/, (_, day, month, year) => `${year}-${month.padStart(2, '0')}-${day.padStart(2, '0')}`)
   const found = await ask<Found & { gatewaySystem: string | null }>('find-patient', { ...callOf(reader), text })
+  const [, number, born] = /^(.*\d.*?)[\s,]+(\d{4}-\d\d-\d\d)$/.exec(text) ?? []
+  if (number && born && reader.purpose === 'BTG' && !found.exact && !found.matches.length) {
+    const { pids, unasked } = await findStranger(reader, found.hospitals ?? [], number, born)
+    return pids.length ? findCard(reader, pids) : { ...found, unasked }
+  }
   if (found.exact || found.gatewaySystem === null) return found
 
   const escaped = (value: string) => encodeURIComponent(value.replace(/[\\,$]/g, '\\$&'))
@@ -35,6 +40,7 @@ export async function findPatient(reader: Reader, typed: string): Promise<Found>
   // The gateway breaks the glass for one patient, never for everybody who has some name.
   const asker = reader.reason !== null && !isNumber ? { ...reader, purpose: 'TREAT', reason: null } : reader
   const { status, body } = await ownGateway(asker)(`Patient?${query}&_count=${MATCHES_MAX}`)
+  if (status >= 500 && found.matches.length) return { ...found, isGatewaySilent: true }
   if (status !== 200 && status !== 403) throw new Declined(status, told.charts.searchFailed(String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')))
   const resources = resourcesOf(body)
   const matches = resources.filter((one) => one.resourceType === 'Patient').map((patient) => ({ key: `${found.gatewaySystem}|${patient.id}`, number: identityOf(patient).number, patient }))

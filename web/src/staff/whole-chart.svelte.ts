@@ -8,7 +8,9 @@ import { type Reader } from './conversation'
 import { type EmergencyNote, openOffline } from './emergency-notes'
 import { gatewaySource } from './gateway-source'
 import { type Absence, type Member, type Place, locate } from './places'
+import { Declined } from './server'
 import { VaultSource } from './vault-source'
+import { told } from './words'
 
 /** `relayed`: our own gateway asks this hospital. `awaited`: the patient's permission has yet to arrive there. */
 export type HospitalState = 'asking' | 'found' | 'failed' | 'relayed' | 'awaited' | Absence
@@ -137,7 +139,8 @@ export class WholeChart {
       hospital.sources.push(gatewaySource(reader, hospital.name, place, this.hospitals))
     }
     for (const source of hospital.sources) void this.chart.add(source)
-    this.enter(hospital, place.absence ?? 'found')
+    if (place.gateway === 'silent') hospital.trouble = new Declined(503, told.charts.gatewaySilent)
+    this.enter(hospital, hospital.trouble ? 'failed' : (place.absence ?? 'found'))
   }
 
   private addNote(hospital: string, note: EmergencyNote): void {
