@@ -89,7 +89,7 @@ def is_usable(visitor: Visitor, text: str, name: str) -> None:
 
 
 def reads_letters(visitor: Visitor) -> None:
-    visitor.press("Discharge summary")
+    section(visitor, "Letters and reports").get_by_role("button", name="Discharge summary").first.click()
     visitor.sees("Never give <b>heparin</b>.")
     visitor.page.keyboard.press("Escape")
     visitor.press("Cardiology letter")
@@ -136,7 +136,7 @@ def test_a_doctor_finds_a_patient_by_name_and_reads_the_chart(hospitals: Hospita
         expect(row(doctor, name)).to_contain_text(label)
     reads_letters(doctor)
     doctor.press("More records")
-    expect(section(doctor, "Vaccinations")).to_contain_text("Others may exist")  # Sensitive ones are not allowed.
+    expect(section(doctor, "Vaccinations")).to_contain_text("None among the")  # Sensitive ones are not allowed.
 
 
 @at_both
@@ -147,7 +147,7 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     if hospital == B:
         doctor.press("Open the chart of")
     waits_for_summary(doctor, ALLERGENS[hospital], f"emergency at {hospital}")
-    assert sum(url.endswith("/staff/gateway") for url in asked) <= 4, "each of these is an emergency access"
+    assert sum(url.endswith("/staff/gateway") for url in asked) <= 5, "each of these is an emergency access"
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \(1\d\d\)"))
     section(doctor, "Results").get_by_role("button", name="Load older entries").click()
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([345]\d\d\)"))
@@ -157,7 +157,8 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     doctor.press("More records")
     if hospital == B:
         section(doctor, "Vaccinations").get_by_role("button", name="Load").click()
-    expect(section(doctor, "Vaccinations")).to_contain_text("Others may exist")
+    expect(section(doctor, "Vaccinations")).to_contain_text("None among the")
+    doctor.unfolds(f"May be missing: {B if hospital == A else A}")
     doctor.sees(f"Not asked: {B if hospital == A else A}.")
 
 

@@ -91,6 +91,10 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     for fact in ("Lisinopril", "5.9 mmol/L"):
         expect(doctor.page.get_by_role("row").filter(has_text=fact).first).to_contain_text(B)
     doctor.misses("Loading…")
+    doctor.page.set_viewport_size({"width": 1280, "height": 800})
+    doctor.can_use(f"Records from {A} and {B}.")
+    for title in ("Allergies", "Alerts, directives and implants", "Medicines", "Problems"):
+        expect(doctor.page.get_by_role("region", name=title, exact=True)).to_be_in_viewport(ratio=1)
 
     patient = demo.patient()
     patient.renews_until(f"{name}, {A}")

@@ -140,7 +140,7 @@ def test_an_emergency_chart_refreshes_whole_and_is_one_review_at_each_hospital(h
     breaks_the_glass(doctor, ",".join(stage.patient[name].did.hex() for name in (A, B)))
     sees_both(doctor)
     opened = reviews(hospitals) - earlier
-    assert opened[A] == 1 and opened[B] <= 3, "two searches, and one access for the patient's note"
+    assert opened[A] == 1 and opened[B] <= 4, "three searches, and one access for the patient's note"
 
     secrets = [charts.observation("laboratory", f"{at}-8", f"Secret at {at}", 0, meta=SENSITIVE) for at in (1, 2)]
     hospitals.ingest(stage.patient[A], charts.bundle([charts.allergy("Amoxicillin"), secrets[0]]))
@@ -153,11 +153,11 @@ def test_an_emergency_chart_refreshes_whole_and_is_one_review_at_each_hospital(h
     doctor.misses("Open with emergency access")
 
     officer = hospitals.visit(hospitals.consoles[B].replace(PRACTITIONER, OFFICER))
-    whole = f"first of {opened[B] + 2} accesses"
+    whole = f"first of {opened[B] + 3} accesses"
     officer.renews_until(whole)
     opening = officer.page.get_by_role("listitem").filter(has_text=whole).filter(has_text=f"Physician, {B}")
     expect(opening.get_by_text("arrhythmia")).to_have_count(1)
-    expect(opening.locator("details li.heading")).to_have_count(opened[B] + 2)
+    expect(opening.locator("details li.heading")).to_have_count(opened[B] + 3)
     looks(officer, whole, "review")
     opening.get_by_label("Justified", exact=True).check()
     opening.get_by_label("Findings").fill("The ward confirms it.")
@@ -169,6 +169,7 @@ def test_an_emergency_chart_refreshes_whole_and_is_one_review_at_each_hospital(h
 def test_the_consulting_room_shows_one_summary_once_the_patient_agrees(hospitals: Hospitals) -> None:
     doctor = hospitals.doctor(A)
     finds(doctor, PATIENT_NUMBER)
+    doctor.unfolds(f"May be missing: {B}")
     doctor.sees(f"Asked without a result: {B}.")
     doctor.sees("Penicillin")
     doctor.misses("Latex")

@@ -93,6 +93,7 @@ def test_another_patient_gets_none_of_them(world: World, visit: Visit, address: 
     other.restores(world.new_patient().phrase)
     other.go("My records")
     other.unlocks("Open my records")
+    other.unfolds(f"May be missing: {A}")
     other.can_use(f"No records came from {A}.")
 
 

@@ -20,7 +20,10 @@ const ccd = (text: string, day: string, attributes = '') =>
   `<ClinicalDocument><effectiveTime value="${day}"/><component><structuredBody><component><section ${attributes}>
    <code code="48765-2"/><text>${text}</text></section></component></structuredBody></component></ClinicalDocument>`
 const filed = (id: string, text: string, contentType = 'text/xml', type = '34133-9') => ({
-  resourceType: 'DocumentReference', id, type: coded(type), content: [{ attachment: { contentType, data: btoa(text) } }],
+  resourceType: 'DocumentReference',
+  id,
+  type: coded(type),
+  content: [{ attachment: { contentType, data: btoa(text) } }],
 })
 
 /** Open a chart as in an emergency, with one list of records for each hospital. */
@@ -30,9 +33,14 @@ async function chartOf(...hospitals: Resource[][]): Promise<Chart> {
     const get: Get = async (target) => {
       const query = new URLSearchParams(target.split('?')[1])
       const types = query.get('_type')?.split(',') ?? [target.split('?')[0]]
-      const found = [{ resourceType: 'Patient', id: 'p' }, ...records].filter((one) => types.includes(one.resourceType) && (!query.has('type') || JSON.stringify(one).includes('34133-9')))
+      const found = [{ resourceType: 'Patient', id: 'p' }, ...records].filter(
+        (one) => types.includes(one.resourceType) && (!query.has('type') || JSON.stringify(one).includes('34133-9')),
+      )
       const entry = found.slice(0, Number(query.get('_count'))).map((resource) => ({ resource }))
-      return { status: 200, body: { entry, link: entry.length < found.length ? [{ relation: 'next', url: '?page=2' }] : [] } }
+      return {
+        status: 200,
+        body: { entry, link: entry.length < found.length ? [{ relation: 'next', url: '?page=2' }] : [] },
+      }
     }
     await chart.add(withFewSearches(new GatewaySource(`H${at}`, get, 'p', () => 'full'), get, 'p'))
   }
@@ -40,11 +48,19 @@ async function chartOf(...hospitals: Resource[][]): Promise<Chart> {
 }
 
 const quoted = (chart: Chart, name: Section) =>
-  chart.quotations(name).flatMap(({ section }) => section?.isResolved ? section.entries.map((one) => one.title) : (section?.narrative ?? 'unread'))
+  chart
+    .quotations(name)
+    .flatMap(({ section }) =>
+      section?.isResolved ? section.entries.map((one) => one.title) : (section?.narrative ?? 'unread'),
+    )
 
 test('the newest document of each hospital is quoted, and one without information hides no older one', async () => {
   const chart = await chartOf(
-    [filed('1', ccd('Outdated', '2019')), filed('2', ccd('Penicillin', '2024')), filed('3', ccd('Unknown', '2025', 'nullFlavor="NI"'))],
+    [
+      filed('1', ccd('Outdated', '2019')),
+      filed('2', ccd('Penicillin', '2024')),
+      filed('3', ccd('Unknown', '2025', 'nullFlavor="NI"')),
+    ],
     [filed('1', ccd('Latex', '2020')), { ...filed('2', ccd('Wrong', '2025')), status: 'entered-in-error' }],
   )
   expect(quoted(chart, 'allergies')).toEqual(['Unknown', 'Penicillin', 'Latex'])
@@ -59,7 +75,10 @@ test('a summary is found behind many newer letters', async () => {
 
 test.each(['text/xml', 'application/pdf'])('a summary that was not read is named: %s', async (type) => {
   const chart = await chartOf([filed('1', '<ClinicalDocument', type)])
-  expect([quoted(chart, 'allergies'), completenessOf(chart, 'allergies').emptiness]).toEqual([['unread'], 'noneVisible'])
+  expect([quoted(chart, 'allergies'), completenessOf(chart, 'allergies').emptiness]).toEqual([
+    ['unread'],
+    'noneVisible',
+  ])
 })
 
 test('an IPS shows its completed medicines and why a section is empty, as a file or as records', async () => {
@@ -69,7 +88,12 @@ test('an IPS shows its completed medicines and why a section is empty, as a file
   ]
   const records = [
     { resourceType: 'Composition', id: 'c', section },
-    { resourceType: 'MedicationStatement', id: 's', status: 'completed', medicationReference: { reference: 'urn:uuid:m' } },
+    {
+      resourceType: 'MedicationStatement',
+      id: 's',
+      status: 'completed',
+      medicationReference: { reference: 'urn:uuid:m' },
+    },
     { resourceType: 'Medication', id: 'm', code: { text: 'Bisoprolol' } },
   ]
   const entry = records.map((resource) => ({ fullUrl: `urn:uuid:${resource.id}`, resource }))
@@ -81,13 +105,21 @@ test('an IPS shows its completed medicines and why a section is empty, as a file
 })
 
 test('an IPS in XML is quoted by its narrative', async () => {
-  const section = '<section><code><coding><code value="48765-2"/></coding></code><text><div>Latex</div></text></section>'
-  const chart = await chartOf([filed('1', `<Bundle><entry><resource><Composition>${section}</Composition></resource></entry></Bundle>`)])
+  const section =
+    '<section><code><coding><code value="48765-2"/></coding></code><text><div>Latex</div></text></section>'
+  const chart = await chartOf([
+    filed('1', `<Bundle><entry><resource><Composition>${section}</Composition></resource></entry></Bundle>`),
+  ])
   expect(quoted(chart, 'allergies')).toMatchObject([{ children: ['Latex'] }])
 })
 
 test('a critical result inside a report raises the alarm in an emergency', async () => {
-  const result = { resourceType: 'Observation', code: { text: 'Potassium' }, valueInteger: 7, interpretation: [coded('HH')] }
+  const result = {
+    resourceType: 'Observation',
+    code: { text: 'Potassium' },
+    valueInteger: 7,
+    interpretation: [coded('HH')],
+  }
   const chart = await chartOf([{ resourceType: 'DiagnosticReport', id: '1', contained: [result] }])
   expect(seriesOf(chart.entries).flatMap(criticalOf)).toMatchObject([{ title: 'Potassium' }])
 })
@@ -96,7 +128,9 @@ test('a dose gets no frequency that contradicts its times or its text', () => {
   const daily = { frequency: 1, period: 1, periodUnit: 'd' } as const
   expect(dosageText({ timing: { repeat: { ...daily, when: ['MORN', 'EVE'] } } })).toBe('every day, morning, evening')
   expect(dosageText({ timing: { repeat: { ...daily, when: ['MORN', 'C'] } } })).toBe('1× a day, morning, with meals')
-  expect(dosageText({ text: 'Four times daily', timing: { repeat: { period: 1, periodUnit: 'wk' } } })).toBe('Four times daily\nrecorded period: 1 week')
+  expect(dosageText({ text: 'Four times daily', timing: { repeat: { period: 1, periodUnit: 'wk' } } })).toBe(
+    'Four times daily\nrecorded period: 1 week',
+  )
 })
 
 test('a pacemaker stands before an aid', () => {

@@ -9,8 +9,10 @@ from typing import get_args
 
 import trio
 
+from p2pledger.client.access_marks import GATEWAY
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.seal import compartment_name
+from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_names import StaffId, StaffNames
@@ -83,17 +85,26 @@ class LogExplainer:
         def explained() -> list[Explanation]:
             names = StaffNames(self._tables).of(credentials)
             complaints = Complaints(self._tables).about(LineRef(line.pid, line.sequence) for line in lines)
+            empty = self._empty_searches(lines)
             return [
                 Explanation(
                     names.get(person) if person else None,
                     roles_at(credentials[person], line) if person else (),
-                    classes_in(line, self._custodian),
+                    () if line.access_id in empty else classes_in(line, self._custodian),
                     complaint,
                 )
                 for line, person, complaint in zip(lines, map(staff_in, lines), complaints, strict=True)
             ]
 
         return await trio.to_thread.run_sync(explained)
+
+    def _empty_searches(self, lines: Sequence[LogLine]) -> set[bytes]:
+        """Return the accesses under which a gateway reports that it showed nothing. They name one imaginary record."""
+        single = [x for x in lines if x.access_id.startswith(GATEWAY) and x.n_records == 1 and x.decision == Code.OK]
+        details = [one for pid in {line.pid for line in single} for one in AccessDetails(self._tables).of(pid)]
+        reported = {access for one in details for access in one.access_ids}
+        shown = {access for one in details if one.records for access in one.access_ids}
+        return {one.access_id for one in single if one.access_id in reported and one.access_id not in shown}
 
     async def credentials(self, person: StaffId) -> list[Credential]:
         """Return a person's newest credential for each role that they have ever had."""

@@ -45,23 +45,24 @@
 <svelte:window onbeforeprint={() => (nowMs = Date.now())} />
 
 <div class="row small bar">
-  <details><summary>
-    {#if answered.size}<strong>{told.from(shown.list([...answered].sort()))}</strong>{:else}{told.sources}{/if}
-    {#if lacking.length}{told.lacking(lacking.join('; '))}{/if}
-    {#if minutes > 0}
-      <span class="badge" class:warning={minutes >= OLD_MINUTES}>
-        {minutes < 120 ? relative.format(-minutes, 'minute') : relative.format(-Math.floor(minutes / 60), 'hour')}
-      </span>
-    {/if}
-</summary>
-<p>
-    {#if chart.loadedMs}{told.asOf(format.format(chart.loadedMs))}{/if}
-    {#if summary.isPrinting}{told.printed(format.format(nowMs))} {printedBy}{/if}
-  </p>
-{@render children()}
-</details>
+  <details>
+    <summary>
+      {#if answered.size}<strong>{told.from(shown.list([...answered].sort()))}</strong>{:else}{told.sources}{/if}
+      {#if lacking.length}{told.lacking(lacking.join('; '))}{/if}
+      {#if minutes > 0}
+        <span class="badge" class:warning={minutes >= OLD_MINUTES}>
+          {minutes < 120 ? relative.format(-minutes, 'minute') : relative.format(-Math.floor(minutes / 60), 'hour')}
+        </span>
+      {/if}
+    </summary>
+    <p>
+      {#if chart.loadedMs}{told.asOf(format.format(chart.loadedMs))}{/if}
+      {#if summary.isPrinting}{told.printed(format.format(nowMs))} {printedBy}{/if}
+    </p>
+    {@render children()}
+  </details>
   <p class="actions">
-{@render views()}
+    {@render views()}
     <button class="quiet" aria-disabled={chart.isRefreshing} onclick={() => chart.refresh('asked')}>
       {chart.isRefreshing ? told.refreshing : told.refresh}
     </button>
@@ -75,8 +76,12 @@
     align-items: start;
     margin-top: 0.5rem;
   }
-  details { flex: 1 1 22rem; }
- details > :global(p) { margin: 0 0 0.4rem 1.2rem; }
+  details {
+    flex: 1 1 22rem;
+  }
+  details > :global(p) {
+    margin: 0 0 0.4rem 1.2rem;
+  }
   .actions {
     gap: 0.4rem;
     margin-top: 0;

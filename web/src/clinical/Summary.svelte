@@ -31,16 +31,18 @@
     /** The hospitals whose records are not here although nothing has failed, and the reasons. */
     absent?: { names: string[]; reasons: string[] }
     printedBy?: string
+    /** The one section to show until the reader chooses a view. */
+    first?: Section
   }
 
-  const { chart, known = {}, actions, explain, notes, absent, printedBy }: Props = $props()
+  const { chart, known = {}, actions, explain, notes, absent, printedBy, first }: Props = $props()
   const told = clinicalWords
   const ROWS: Record<'summary' | 'more', Section[][]> = {
     summary: [['results'], ['vitals'], ['letters']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
   const FIRST_COLUMNS: Section[][] = [['allergies', 'alerts'], ['medicines'], ['problems']]
-  let view = $state<keyof typeof told.views>('summary')
+  let view = $derived<keyof typeof told.views | undefined>(first ? undefined : 'summary')
   let opened = $state.raw<Entry>()
 
   const printing = new Printing()
@@ -105,13 +107,15 @@
 {@render notes?.()}
 {#if view === 'timeline' && !printing.isActive}
   <Timeline />
+{:else if first && !view && !printing.isActive}
+  <SectionCard section={first} />
 {:else}
   {#if view === 'summary' || printing.isActive}
     <div class="essentials" class:columns={!isQuoting}>
       {#each FIRST_COLUMNS as sections (sections)}<div>{#each sections as section (section)}<SectionCard {section} />{/each}</div>{/each}
     </div>
   {/if}
-  {#each printing.isActive || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
+  {#each printing.isActive || !view || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
     <div class="grid">{#each sections as section (section)}<SectionCard {section} />{/each}</div>
   {/each}
 {/if}

@@ -76,7 +76,8 @@ export function alertKindOf(resource: FhirResource): AlertKind | undefined {
   if (type === 'Consent') return isDirective(resource) ? 'directive' : undefined
   if (type === 'DeviceUseStatement') return 'implant'
   // A blood tube, or the software that wrote a document, is nobody's device.
-  if (type === 'Device') return resource.patient || matches('implantText', namesOf(resource).join()) ? 'implant' : undefined
+  if (type === 'Device')
+    return resource.patient || matches('implantText', namesOf(resource).join()) ? 'implant' : undefined
   if (!NAMED_TYPES.includes(type)) return undefined
   const names = ['code', 'type', 'category'].flatMap((path) => valuesAt(resource, path)) as CodeableConcept[]
   if (names.some(namesDirective)) return 'directive'

@@ -145,7 +145,10 @@ export function readXmlComposition(xml: string): Composition | null {
     title: valueAt(part, 'title'),
     code: conceptAt(part, 'code'),
     emptyReason: conceptAt(part, 'emptyReason'),
-    text: at(part, 'text', 'div').map(({ start, end }) => ({ status: 'generated' as const, div: xml.slice(start, end) }))[0],
+    text: at(part, 'text', 'div').map(({ start, end }) => ({
+      status: 'generated' as const,
+      div: xml.slice(start, end),
+    }))[0],
     section: at(part, 'section').map(partOf),
   })
   return found ? ({ ...partOf(found), date: valueAt(found, 'date') } as Composition) : null

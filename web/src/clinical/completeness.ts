@@ -21,7 +21,12 @@ function withDocuments(chart: Chart, section: Section): Completeness {
   const isLoading = own.isLoading || letters.isLoading || chart.isReadingDocuments
   const failed = [...new Set([...own.failed, ...letters.failed])]
   const mayBeElsewhere = letters.emptiness !== 'noneRecorded' || chart.quotations(section).length > 0
-  const reasons = [own.emptiness, isLoading && 'loading', failed.length > 0 && 'failed', mayBeElsewhere && 'noneVisible']
+  const reasons = [
+    own.emptiness,
+    isLoading && 'loading',
+    failed.length > 0 && 'failed',
+    mayBeElsewhere && 'noneVisible',
+  ]
   const emptiness = WORST_FIRST.find((reason) => reasons.includes(reason))!
   return { ...own, isLoading, failed, emptiness, unfinished: [section], mayLackTests: false }
 }

@@ -107,5 +107,7 @@ export async function readDocument(entry: Entry, others: readonly Entry[]): Prom
   const cda = text.startsWith('<') && (await import('./cda')).readCda(text, omitted)
   if (!cda) return readFhirFile(file, entry)
   const { title, date, patients, sections } = cda
-  return sections.length ? { title, date, birthDate: patients[0]?.birthDate ?? '', sections: sections.flatMap(ofCda) } : null
+  return sections.length
+    ? { title, date, birthDate: patients[0]?.birthDate ?? '', sections: sections.flatMap(ofCda) }
+    : null
 }

@@ -120,11 +120,13 @@ export function dataText(value: unknown, name: string): string {
 /** Put the modifier extensions at any depth into words. One of them turns a Dutch prescription into an order to stop. */
 export function qualifiersOf(element: unknown): string[] {
   if (!isObject(element)) return []
-  const own = listOf(element.modifierExtension).filter(isObject).flatMap((one) => {
-    const name = Object.keys(one).find((key) => key.startsWith('value'))
-    const value = name && dataText(one[name], name)
-    return value ? `${String(one.url).replace(/.*\/(ext-)?/, '')}: ${value}` : []
-  })
+  const own = listOf(element.modifierExtension)
+    .filter(isObject)
+    .flatMap((one) => {
+      const name = Object.keys(one).find((key) => key.startsWith('value'))
+      const value = name && dataText(one[name], name)
+      return value ? `${String(one.url).replace(/.*\/(ext-)?/, '')}: ${value}` : []
+    })
   return [...own, ...Object.values(element).flatMap(qualifiersOf)]
 }
 

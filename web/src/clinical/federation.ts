@@ -28,7 +28,11 @@ const PAGE_SIZE = 100
 const NOT_SUPPORTED: Answer = { status: 400, body: null }
 
 /** Have the chain allow a page for the key of `secret`, and return it encrypted. `base` is the gateway's URL. */
-export type Exchange = (search: Search, names: string[] | null, secret: Bytes) => Promise<{ status: number; body: Bytes; base: string }>
+export type Exchange = (
+  search: Search,
+  names: string[] | null,
+  secret: Bytes,
+) => Promise<{ status: number; body: Bytes; base: string }>
 
 /** Translate the target of a search or of `$everything`. Null for anything else. */
 function searchOf(path: string, query: URLSearchParams): Search | null {
@@ -54,7 +58,11 @@ export function federatedGateway(exchange: Exchange, parseJson: (json: string) =
   async function run(search: Search): Promise<Answer> {
     // The gateway encrypts a page to one key, however many accesses it takes.
     const secret = random(32)
-    const { status, body, base } = await exchange(search, search.left?.slice(0, search.count ?? undefined) ?? null, secret)
+    const { status, body, base } = await exchange(
+      search,
+      search.left?.slice(0, search.count ?? undefined) ?? null,
+      secret,
+    )
     if (status !== 200) return { status, body: body.length ? parse(body) : null }
     return bundle(search, unpack(boxOpener(secret)(body) ?? fail('a page that does not open')), base)
   }

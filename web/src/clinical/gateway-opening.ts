@@ -51,7 +51,9 @@ class FewSearches {
     this.isOpen = true
     yield* together
     const letters = wanted.filter((one) => one.section === 'letters')
-    const left = wanted.filter((one) => !letters.includes(one) && !together.some(({ section }) => section === one.section))
+    const left = wanted.filter(
+      (one) => !letters.includes(one) && !together.some(({ section }) => section === one.section),
+    )
     const isSearched = ({ section }: Wanted[number]) =>
       SELECTORS[section].isEssential || this.source.wasSearched(section)
     const unasked = left.filter((one) => !isSearched(one))
@@ -66,7 +68,9 @@ class FewSearches {
   /** One search suffices unless there are many letters. Then each type is searched for its newest. */
   private async *letters(wanted: Wanted): AsyncGenerator<Page> {
     if (this.source.wasSearched('letters')) return yield* this.source.load(wanted)
-    const { status, body } = await this.get(`Patient/${this.patient}/$everything?_type=${typesOf('letters').join()}&_count=50`)
+    const { status, body } = await this.get(
+      `Patient/${this.patient}/$everything?_type=${typesOf('letters').join()}&_count=50`,
+    )
     const resources = resourcesOf(body)
     if (status !== 200 || nextOf(body) || resources.some(isWarning)) return yield* this.source.load(wanted)
     yield { ...this.pageOf('letters', { resources, server: serverIn(body) }), hasMore: false }
@@ -115,11 +119,7 @@ class FewSearches {
   }
 }
 
-export function withFewSearches(
-  source: GatewaySource,
-  get: Get,
-  patient: string,
-): Source & { renew: Read } {
+export function withFewSearches(source: GatewaySource, get: Get, patient: string): Source & { renew: Read } {
   const searches = new FewSearches(source, get, patient)
   return {
     name: source.name,

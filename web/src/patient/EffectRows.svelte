@@ -27,7 +27,7 @@
     <li>
       <p><strong>{names.audience(patient, audience)}</strong></p>
       <p class="soft small">{told.for(purposesText(purposes))}</p>
-      {#if before}<p class="soft">{told.before(seen(before))}</p>{/if}
+      {#if before && seen(before) !== seen(sight)}<p class="soft">{told.before(seen(before))}</p>{/if}
       <p>{(before ? told.after : isChange ? told.same : told.now)(seen(sight))}</p>
       {#if sight.through.length}<p class="soft small">{told.through(shown.list(sight.through.map((id) => (isNew(id) ? told.thisPermission : names.basis(patient, id)))))}</p>{/if}
       {#if sight.limitedBy.some(isNew)}<p class="soft small">{told.thisRestriction}</p>{/if}

@@ -152,6 +152,7 @@
     <fieldset>
       <legend>{consentWords.essentials.title}</legend>
       <label><input type="checkbox" bind:checked={withEssentials} /> {consentWords.essentials.include}</label>
+      {#if visit}<p class="soft small">{consentWords.essentials.why}</p>{/if}
     </fieldset>
   {/if}
   {#if what === 'kinds'}
@@ -189,11 +190,11 @@
 {:else}
   {@render children()}
   {#if !visit}{@render questions()}{/if}
-  <p class="sentence">
+  <p class="sentence" class:brief={visit}>
     {isComplete ? told.sentence(reader!.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}
     {#if isComplete && condition}{words.policies.condition(sentenceOf(condition.template, condition.values))}{/if}
   </p>
-  {#if isComplete && isUsual && lacking.length < patients.length}<p class="note info">{consentWords.essentials.why}</p>{/if}
+  {#if !visit && isComplete && isUsual && lacking.length < patients.length}<p class="note info">{consentWords.essentials.why}</p>{/if}
   {#if isComplete && withholding.length}
     {@const warning = isUsual ? consentWords.essentials.lacking(shown.list(lacking.map((one) => one.house.name))) : consentWords.essentials[what === 'kinds' ? 'unpicked' : 'sensitive']}
     {#key withholding.map((one) => one.id).join()}<Withheld patients={withholding} {warning} {isWithheld} />{/key}
@@ -205,14 +206,18 @@
       <p class="soft small">{consentWords.restrict.public}</p>
     </div>
   {/if}
-  {#if isComplete && person.hasSeveral}<p class="note">{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
+  {#if isComplete && person.hasSeveral}<p class={visit ? 'soft small' : 'note'}>{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
   {#if visit}<details><summary>{told.change}</summary>{@render questions()}</details>{/if}
   {#if isComplete && patients.every((one) => essentials.has(one))}
     {#key hex(reader!.handle)}
-      <Preview {names} {patients} kind="grant" {draftOf}>
+      <Preview {names} {patients} kind="grant" {draftOf} isBrief={Boolean(visit)}>
         {#snippet children(choicesAt)}<Unlock action={told.agree} use={() => agree(choicesAt)} />{/snippet}
       </Preview>
     {/key}
   {/if}
   <p class="actions"><a class="button" href="#may">{told.decline}</a></p>
 {/if}
+
+<style>
+  .brief { margin: 0.6rem 0 0.4rem; padding: 0.6rem 0.8rem; font-size: 1rem; }
+</style>

@@ -12,6 +12,7 @@
   import { type Patient } from './patient.svelte'
   import { Person } from './person.svelte'
   import Reminders from './Reminders.svelte'
+  import Shortcuts from './Shortcuts.svelte'
 
   type Screen = Component<{ person: Person; patient: Patient; link: string; next: () => void }>
 
@@ -69,6 +70,7 @@
           {/snippet}
         </Later>
       {:else}
+        {#if !place}<Shortcuts />{/if}
         <Reminders ledger={patient.ledger} {person} {next} />
         <Looked {person} />
       {/if}

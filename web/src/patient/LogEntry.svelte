@@ -1,4 +1,4 @@
-<!-- One line of the access log: who, in which role, which records, and what the patient can do about it. -->
+<!-- One entry of the access log, with its lines folded inside if it has several: who, in which role, which records, and what the patient can do about it. -->
 <script lang="ts">
   import { hex } from '../core/bytes'
   import { Code } from '../core/errors'
@@ -10,16 +10,20 @@
   import At from './At.svelte'
   import Complaint from './Complaint.svelte'
   import Later from './Later.svelte'
+  import LogEntry from './LogEntry.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
   import ShownRecords from './ShownRecords.svelte'
 
-  const { person, patient, line }: { person: Person; patient: Patient; line: Line } = $props()
+  const { person, patient, lines }: { person: Person; patient: Patient; lines: Line[] } = $props()
+  const line = $derived(lines[0]!)
   const told = words.entry
   const { view, explanations } = $derived(patient)
   const explanation = $derived(explanations.of(line))
-  const verdicts = $derived([view.reviews[hex(line.access)]?.verdict, explanation?.complaint?.answer?.verdict])
+  const verdicts = $derived(lines.flatMap((one) => [view.reviews[hex(one.access)]?.verdict, explanations.of(one)?.complaint?.answer?.verdict]))
+  const classes = $derived([...new Set(lines.flatMap((one) => explanations.of(one)?.classes ?? []))])
+  let isOpen = $state(false)
   const listOf = (keys: string[], names: Record<string, string>) => shown.list(keys.map((key) => names[key] ?? key))
 
   async function fetchReason(): Promise<string | null> {
@@ -34,23 +38,30 @@
     {#if explanation?.roles.length}<span class="badge">{listOf(explanation.roles, told.roles)}</span>{/if}
     <At {person} {patient} />
   </p>
-  <p class="what">{what(line)}</p>
+  <p class="what">{lines.length === 1 ? what(line) : outcomeOf(line) === 'emergency' ? told.emergencyOpening : told.opening}</p>
   {#if line.decision === Code.objection && line.consent}
     <Later>{#snippet children({ DenialReason })}<DenialReason {person} {patient} consent={line.consent!} />{/snippet}</Later>
   {/if}
-  {#if explanation?.classes.length}<p>{told.kinds(listOf(explanation.classes, told.classes))}</p>{/if}
+  {#if classes.length}<p>{told.kinds(listOf(classes, told.classes))}</p>{/if}
   {#each line.policies ?? [] as { name, reason }}<p>{reason === null ? words.policies.agreed(name) : words.policies.refused(name, reason)}</p>{/each}
   {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
   <p>{reviewOf(view, line)}</p>
   <p class="soft">{shown.moment(line.timeMs)} · {line.basis === 'proxy' ? words.looked.onBehalf : purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
   {#if line.isUnproven}<p class="soft small">{words.looked.gap.unproven}</p>{/if}
-  <ShownRecords {patient} {line} />
+  <ShownRecords {patient} {lines} />
+  {#if lines.length > 1}
+    <details bind:open={isOpen}>
+      <summary>{told.lines(lines.length)}</summary>
+      <ol>{#each isOpen ? lines : [] as one (one.number)}<LogEntry {person} {patient} lines={[one]} />{/each}</ol>
+    </details>
+  {/if}
   {#if line.reason}<Reason commitment={line.reason} ask={fetchReason} />{/if}
-  <Complaint {patient} {line} />
+  <Complaint {patient} line={lines.find((one) => explanations.of(one)?.complaint) ?? line} />
   {#if verdicts.includes('unjustified')}<p class="note warning">{told.unjustified} <a href="#block">{told.block}</a></p>{/if}
 </li>
 
 <style>
+  ol { list-style: none; }
   li { position: relative; padding: 0.9rem 0 1.1rem 44px; }
   li::before { content: ''; position: absolute; left: 6px; top: 1.3rem; width: 16px; height: 16px; border-radius: 50%; background: var(--proven); box-shadow: 0 0 0 5px var(--paper); }
   .refused::before, .allowed::before { background: var(--paper); border: 3px solid var(--soft); }

@@ -7,6 +7,7 @@
   import History from './History.svelte'
   import Hospitals from './Hospitals.svelte'
   import Later from './Later.svelte'
+  import { openingsIn } from './log-openings'
   import LogEntry from './LogEntry.svelte'
   import LogGap from './LogGap.svelte'
   import { type Person } from './person.svelte'
@@ -17,7 +18,7 @@
   const told = words.looked
   const PAGE = 50
   let count = $state(PAGE)
-  const all = $derived(person.lines)
+  const all = $derived(openingsIn(person.lines))
   const visible = $derived(all.slice(0, count))
   const gaps = $derived(person.patients.flatMap((patient) => (patient.view.gaps ?? []).map((gap) => ({ patient, gap, timeMs: gap.afterMs ?? gap.beforeMs - 1 }))))
   const oldestMs = $derived(all.length > count ? visible.at(-1)!.line.timeMs : -Infinity)
@@ -26,7 +27,7 @@
   const isWhole = $derived(!person.pending.length && !person.unreached.length && !person.patients.some((one) => hasGaps(one.view)))
 
   $effect(() => {
-    for (const [patient, entries] of Map.groupBy(visible, (one) => one.patient)) void patient.explanations.load(entries.map((one) => one.line))
+    for (const [patient, entries] of Map.groupBy(visible, (one) => one.patient)) void patient.explanations.load(entries.flatMap((one) => one.lines))
   })
 </script>
 
@@ -44,7 +45,7 @@
     <h2>{month}</h2>
     <ol>
       {#each entries as one ('gap' in one ? gapId(one.gap) : lineId(one.line))}
-        {#if 'gap' in one}<LogGap {person} patient={one.patient} gap={one.gap} />{:else}<LogEntry {person} patient={one.patient} line={one.line} />{/if}
+        {#if 'gap' in one}<LogGap {person} patient={one.patient} gap={one.gap} />{:else}<LogEntry {person} patient={one.patient} lines={one.lines} />{/if}
       {/each}
     </ol>
   {/each}

@@ -5,6 +5,7 @@
   import { Chart } from '../clinical/chart.svelte'
   import { type Entry } from '../clinical/entries'
   import { noteTextOf, proxyIdOf } from '../clinical/patient-notes'
+  import { type Section } from '../clinical/sections'
   import { type Source } from '../clinical/source'
   import Summary from '../clinical/Summary.svelte'
   import { type Wallet } from '../core/keyring'
@@ -25,10 +26,11 @@
     person: Person
     wallet: Wallet
     filed?: { patient: Patient; copy: CopiedBatch[] }
+    first?: Section
     erase: (patient: Patient, records: OwnRecord[]) => Promise<void>
   }
 
-  const { person, wallet, filed, erase }: Props = $props()
+  const { person, wallet, filed, first, erase }: Props = $props()
   const told = words.records
   const chart = new Chart()
   const owners = new Map<Source, Patient>()
@@ -63,8 +65,9 @@
 
 {#if person.unreached.length}<p class="note warning">{words.hospitals.unasked(shown.list(person.unreached.map((one) => one.name)))}</p>{/if}
 {#if closed.length}<p class="note warning">{told.closed}</p>{/if}
-<Rights {chart} {wallet} downloads={ownDownloads(() => ({ person, wallet, filed, closed }))} senders={person.patients.map(asPatient)} />
-<Summary {chart}>
+{#snippet rights()}<Rights {chart} {wallet} downloads={ownDownloads(() => ({ person, wallet, filed, closed }))} senders={person.patients.map(asPatient)} />{/snippet}
+{#if !first}{@render rights()}{/if}
+<Summary {chart} {first}>
   {#snippet actions(entry)}
     {@const patient = owners.get(entry.source) ?? person.patients.find((one) => one.house.name === entry.source.name)}
     {@const proxy = proxyIdOf(entry.resource)}
@@ -80,6 +83,7 @@
     {/if}
   {/snippet}
 </Summary>
+{#if first}{@render rights()}{/if}
 {#if chart.entries.length && chart.entries.every((one) => one.record.stored)}<p class="limits">{told.checked}</p>{/if}
 {#if marked.length}
   <div class="note alarm pinned">

@@ -15,10 +15,14 @@
     kind: Signing
     /** It must return the same bytes as long as the terms are the same. */
     draftOf: (patient: Patient, setsAside: readonly Bytes[]) => Draft
+    /** Names the records that the draft closes to everybody, if that is all that it does. */
+    exceptionAt?: (patient: Patient) => string
+    /** Whether the effect is folded away unless it needs her attention. */
+    isBrief?: boolean
     children: Snippet<[choicesAt: (patient: Patient) => Choices]>
   }
 
-  const { names, patients, kind, draftOf, children }: Props = $props()
+  const { names, patients, kind, draftOf, exceptionAt, isBrief, children }: Props = $props()
   /** A hospital that does not answer must not keep her from saying no. */
   const WAIT_MS = 4000
   const choices = new SvelteMap<Patient, Choices>()
@@ -35,6 +39,6 @@
 </script>
 
 {#each patients as patient (patient.id)}
-  <PreviewAt {names} {patient} {kind} draftOf={(setsAside) => draftOf(patient, setsAside)} choose={(some) => choices.set(patient, some)} onAnswer={() => answered.add(patient)} />
+  <PreviewAt {names} {patient} {kind} {isBrief} exception={exceptionAt?.(patient)} draftOf={(setsAside) => draftOf(patient, setsAside)} choose={(some) => choices.set(patient, some)} onAnswer={() => answered.add(patient)} />
 {/each}
 {#if maySign}{@render children((patient) => choices.get(patient) ?? NO_CHOICES)}{/if}

@@ -20,6 +20,8 @@
     names: ConsentNames
     patient: Patient
     kind: Signing
+    exception?: string
+    isBrief?: boolean
     draftOf: (setsAside: readonly Bytes[]) => Draft
     choose: (choices: Choices) => void
     onAnswer: () => void
@@ -27,7 +29,7 @@
 
   type Answer = Preview & { drafted: Bytes[] }
 
-  const { names, patient, kind, draftOf, choose, onAnswer }: Props = $props()
+  const { names, patient, kind, exception, isBrief, draftOf, choose, onAnswer }: Props = $props()
   const told = consentWords.preview
   /** The draft as it stands gives the choices, so that they stay in place. The one with her choices gives the effect. */
   const [plain, chosen] = [new Latest<Answer>(), new Latest<Answer>()]
@@ -75,8 +77,7 @@
   $effect(() => void (plain.isBusy || untrack(onAnswer)))
 </script>
 
-<section class="card" aria-busy={result.isBusy}>
-  <p class="row"><strong>{told.title}</strong> <At person={names.person} {patient} /></p>
+{#snippet effect()}
   <div aria-live="polite">
     {#if result.isBusy}
       <p class="soft">{told.checking}</p>
@@ -84,7 +85,8 @@
       <p class="soft">{told.unknown(patient.house.name)}</p>
     {:else}
       {@const { changes, stillOpen, emergency, hasUnknownReaders, drafted } = result.value}
-      {#if changes.length}<EffectRows {names} {patient} rows={changes.map(withoutSetAside)} {drafted} isChange />{:else}<p>{kind === 'convert' ? consentWords.again.same : told.nothing}</p>{/if}
+      {#if changes.length && exception && !hasChosen && !patient.view.status?.merged.length}<p>{told.except(exception)}</p>
+      {:else if changes.length}<EffectRows {names} {patient} rows={changes.map(withoutSetAside)} {drafted} isChange />{:else}<p>{kind === 'convert' ? consentWords.again.same : told.nothing}</p>{/if}
       {#if emergency}<p class="note warning">{told.emergency(words.emergency.rules[emergency])}</p>{/if}
       {#if stillOpen.length}
         <div class="note warning"><p><strong>{told.open}</strong></p><EffectRows {names} {patient} rows={stillOpen} {drafted} /></div>
@@ -112,7 +114,16 @@
     </fieldset>
     {#if choices.isRestricting}<p class="soft small">{consentWords.restrict.public}</p>{/if}
   {/if}
-</section>
+{/snippet}
+
+{#if isBrief && !obstacles.length && !plain.value?.emergency}
+  <details aria-busy={result.isBusy}><summary>{told.title} <At person={names.person} {patient} /></summary>{@render effect()}</details>
+{:else}
+  <section class="card" aria-busy={result.isBusy}>
+    <p class="row"><strong>{told.title}</strong> <At person={names.person} {patient} /></p>
+    {@render effect()}
+  </section>
+{/if}
 
 <style>
   fieldset { margin-top: 1rem; }

@@ -14,8 +14,9 @@
   import { type Patient } from './patient.svelte'
   import { type Person, keepKeys } from './person.svelte'
 
-  const { person }: { person: Person } = $props()
+  const { person, link }: { person: Person; link: string } = $props()
   const told = words.records
+  const first = $derived((['results', 'medicines', 'letters'] as const).find((one) => one === link))
   const isOnline = $derived(person.patients.some(({ ledger, persona }) => ledger.hasVault(persona.organisation) || ledger.hasGateway(persona.organisation)))
   const deletions = $derived(person.patients.flatMap((patient) => patient.view.deletions.map((one) => ({ patient, one }))))
   let opened = $state.raw<{ Screen: typeof OwnSummary; wallet: Wallet; filed?: { patient: Patient; copy: CopiedBatch[] } }>()
@@ -37,7 +38,7 @@
 <div class:locked={!opened}>
   <Title text={words.nav.records} />
   {#if opened}
-    <opened.Screen {person} wallet={opened.wallet} filed={opened.filed} {erase} />
+    <opened.Screen {person} wallet={opened.wallet} filed={opened.filed} {erase} {first} />
   {:else}
     <Fetch patients={person.patients} {isOnline} use={open} />
   {/if}

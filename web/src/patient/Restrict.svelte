@@ -9,7 +9,7 @@
   import { type Condition } from '../core/templates'
   import Choice from '../parts/Choice.svelte'
   import Title from '../parts/Title.svelte'
-  import { words } from '../words'
+  import { shown, words } from '../words'
   import ConditionChoice from './ConditionChoice.svelte'
   import { ConsentNames } from './consent-names.svelte'
   import { consentWords } from './consent-words'
@@ -52,6 +52,7 @@
   }
 
   const draftOf = (patient: Patient) => ({ operations: wantedAt(patient).map((one) => operationOf(patient, one)) })
+  const visitsAt = (patient: Patient) => shown.list(draftOf(patient).operations.map((one) => names.records(patient, readRestriction(one))))
   const sentences = $derived(
     new Set(patients.flatMap((patient) => wantedAt(patient).map((one) => names.restriction(patient, readRestriction(operationOf(patient, one)), one.condition)))),
   )
@@ -85,7 +86,7 @@
   {/if}
   {#if patients.length}
     {#each sentences as sentence (sentence)}<p class="sentence">{sentence}</p>{/each}
-    <Preview {names} {patients} kind="restrict" {draftOf}>
+    <Preview {names} {patients} kind="restrict" {draftOf} exceptionAt={kind === 'visit' ? visitsAt : undefined}>
       {#snippet children(choicesAt)}<Unlock action={told.action} tone="danger" use={() => sign(choicesAt)} />{/snippet}
     </Preview>
   {/if}

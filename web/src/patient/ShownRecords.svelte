@@ -1,4 +1,4 @@
-<!-- The records that a gateway showed or a vault served under one line of the log, and whether the ledger proves that list complete. -->
+<!-- The records that a gateway showed or a vault served under one entry of the log, and whether the ledger proves that list complete. -->
 <script lang="ts">
   import { type ShownList, shownUnder } from '../core/leases'
   import { type Line, isByGateway } from '../core/log'
@@ -9,7 +9,8 @@
   import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
 
-  const { patient, line }: { patient: Patient; line: Line } = $props()
+  const { patient, lines }: { patient: Patient; lines: Line[] } = $props()
+  const line = $derived(lines[0]!)
   const told = words.leases
   const TONES = { proven: 'success', stated: '', mismatch: 'warning' }
   const task = new Task()
@@ -18,9 +19,11 @@
   const hasVault = $derived(patient.ledger.hasVault(patient.persona.organisation))
 
   async function check() {
-    const asked = line // A close that arrives meanwhile may cover more than this reply has.
+    const asked = lines // A close that arrives meanwhile may cover more than this reply has.
     list = null
-    list = shownUnder(asked, await patient.ledger.atVault(patient.persona, (vault) => fetchDetailRows(vault, asked.pid)))
+    const details = await patient.ledger.atVault(patient.persona, (vault) => fetchDetailRows(vault, line.pid))
+    const lists = asked.map((one) => shownUnder(one, details)) // Only a lease has a proof, and it is always alone.
+    list = { proof: lists[0]!.proof, records: [...new Set(lists.flatMap((one) => one.records))] }
   }
 </script>
 

@@ -27,7 +27,8 @@
   <Title text={told.question} lead={words.working} />
 {:then { secret, name, handle, employer, signed }}
   <Grant {person} visit={secret} reader={{ kind: 'group', handle, name, employer: employer.organisation, signed }}>
-    <Title text={told.question} lead={told.confirmed(employer.name)} />
+    <Title text={told.question} />
+    <p class="soft small">{told.confirmed(employer.name)}</p>
   </Grant>
 {:catch error}
   <Title text={told.title} />

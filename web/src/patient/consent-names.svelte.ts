@@ -140,7 +140,7 @@ export class ConsentNames {
     return details.length ? `${name} (${details.join(', ')})` : name
   }
 
-  private records({ id }: Patient, { records }: Restriction): string {
+  records({ id }: Patient, { records }: Restriction): string {
     if (typeof records === 'string') return records === 'all' ? told.chart : words.extents.part
     const days = records.map((handle) => this.visits[hex(handle)] ?? this.stored[id]?.visits?.[hex(handle)])
     return days.includes(undefined) || !days.some(Boolean) ? told.someVisits : shown.list(days.filter(Boolean).map((day) => told.visit(day!)))

@@ -52,7 +52,9 @@
       ...(appointments.some((one) => one.isLimited) ? [consentWords.carers.powers.limited] : []),
     ],
     async fetchWholeRecord(onFetched) {
-      const found = await Promise.all([...Map.groupBy(sources, (one) => one.source.name)].map(([at, some]) => fetchFrom(at, some, onFetched)))
+      const found = await Promise.all(
+        [...Map.groupBy(sources, (one) => one.source.name)].map(([at, some]) => fetchFrom(at, some, onFetched)),
+      )
       const gaps = new Set([...found.flatMap((one) => one.gaps), ...downloads.knownGaps()])
       return { holdings: found.flatMap((one) => one.holdings), gaps: [...gaps] }
     },

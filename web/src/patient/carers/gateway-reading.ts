@@ -40,7 +40,8 @@ export function carerExchange(appointment: Appointment, inTurn: InTurn): Exchang
       const [tag, content] = row(unpack(body))
       if (tag === SEALED_PAGE) return { status, body: bytes(content), base }
       const [, requests, offered] = row(content)
-      for (const one of row(requests)) await submitAccess(appointment, decodeAccessRequest(one), x25519.getPublicKey(secret))
+      for (const one of row(requests))
+        await submitAccess(appointment, decodeAccessRequest(one), x25519.getPublicKey(secret))
       note = bytes(offered)
     }
     throw new Unavailable('the records keep changing while they are being read')

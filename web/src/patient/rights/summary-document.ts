@@ -113,7 +113,11 @@ function quoted(chart: Chart, { document, section, birthDate }: Quotation): Para
   const told = clinicalWords.documents
   const source = joinTexts([document.title, document.source.name, dateText(document.date), section?.title], ' · ')
   if (!section) return paragraph('small', `${told.unread} ${source}`)
-  const text = section.narrative.map(plainText).join('').replace(/[ |]*\n\s*/g, '\n').trim()
+  const text = section.narrative
+    .map(plainText)
+    .join('')
+    .replace(/[ |]*\n\s*/g, '\n')
+    .trim()
   return [
     ...paragraph('related', `${told.from} ${source}`),
     ...paragraph('danger', birthDate && !chart.mayBeBornOn(birthDate) && told.otherBirth(dateText(birthDate))),

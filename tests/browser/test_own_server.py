@@ -1,0 +1,149 @@
+"""The tasks of carers, patients and doctors at the reference hospital, whose records are on its own FHIR server.
+
+The tests share one consortium, and run in order: the last one stops the gateway.
+"""
+
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+from playwright.sync_api import Browser, expect
+
+from p2pledger.demo.participants import A, B
+from p2pledger.demo.reference import charts
+from p2pledger.demo.reference.browsing import approving_devices
+from p2pledger.demo.reference.region import Plan, Region, open_region
+from p2pledger.demo.staff import CLERK, PEOPLE, PRACTITIONER
+from tests.browser.browsers import PATIENCE_MS
+from tests.browser.charts import NATIONAL_NUMBERS
+from tests.browser.conftest import Visit
+from tests.browser.test_chart import breaks_the_glass, finds, section
+from tests.browser.test_joining import joins
+from tests.browser.test_rights import saves
+from tests.browser.visitor import Visitor
+
+pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
+
+
+def known_as(national: str, chart: charts.Chart) -> charts.Chart:
+    chart[0]["identifier"].append({"system": NATIONAL_NUMBERS, "value": national})
+    return chart
+
+
+@pytest.fixture(scope="module")
+def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
+    limits = {"request_s": 80, "decision_s": 20, "upstream_s": 60}
+    plan = Plan(settings={"gateway.limits": limits, "vault.identifiers": NATIONAL_NUMBERS})
+    with open_region(tmp_path_factory.mktemp("own"), plan) as found, ExitStack() as stack:
+        stack.enter_context(approving_devices(found.city))
+        found.city.keep(charts.summarised("1001"), known_as("900-1", charts.plain("1002")))
+        found.lakeside.keep(known_as("900-1", charts.plain("2001")), known_as("900-2", charts.summarised("2002")))
+        yield found
+
+
+@pytest.fixture
+def person(region: Region, browser: Browser, visit: Visit) -> Visit:
+    """Open the console as an employee, or else the portal on a phone with passkeys. `visit` closes them."""
+
+    def opened(employee: str = "") -> Visitor:
+        size = {"width": 1280 if employee else 390, "height": 800}
+        page = browser.new_context(locale="en-GB", viewport=size, service_workers="block").new_page()
+        page.set_default_timeout(PATIENCE_MS)
+        page.goto(region.city.sign_in_url(employee) if employee else region.city.portal)
+        visitor = Visitor(page, region.city.desk)
+        visitor.gets_passkeys()
+        return visitor
+
+    return opened
+
+
+def sees_the_document(reader: Visitor, hospital: str) -> None:
+    for name, text in {"Allergies": "Penicillin", "Medicines": "Warfarin", "Problems": "Atrial fibrillation"}.items():
+        expect(section(reader, name)).to_contain_text(text)
+        expect(section(reader, name)).to_contain_text(hospital)
+    reader.misses("Loading…")
+    reader.misses("Incomplete")
+
+
+def appoints(patient: Visitor, carer: Visitor) -> None:
+    patient.go("People I trust")
+    patient.go("Let somebody act for me")
+    patient.type("Your name", "Mum")
+    patient.type("Their name", "Pat")
+    patient.choose("Only those that are not sensitive")
+    patient.press("Make the link")
+    carer.follows(patient.shares("Send the link to Pat"))
+    carer.press("I will do this")
+    patient.follows(carer.shares("Send my answer"))
+    carer.go("Continue")
+    patient.choose("They read me the same code.")
+    patient.press("I allow this")
+    patient.sees("Pat, acting for you")
+    carer.press("Check again")
+
+
+def hides_her_visit(patient: Visitor) -> None:
+    patient.go("Who may look")
+    patient.go("Restrict access")
+    patient.choose("Hide a visit from all staff")
+    patient.press("Open my records")
+    patient.page.get_by_role("group", name="Which visits?").get_by_role("checkbox").check()
+    patient.can_use("The same as now, except the visit of")
+    patient.press("Restrict this")
+    patient.sees("Lift the restriction")
+
+
+def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Visit) -> None:
+    patient, carer, clerk = person(), person(), person(CLERK)
+    joins(patient, clerk, "1001")
+    joins(carer, clerk, "1002")
+    clerk.page.close()
+    patient.can_use("My results")
+    patient.go("My medicines")
+    patient.press("Open my records")
+    patient.can_use("Warfarin")
+    expect(section(patient, "Medicines")).to_be_in_viewport()
+
+    appoints(patient, carer)
+    carer.page.get_by_role("link", name="Records", exact=True).first.click()
+    carer.press("Open the records")
+    sees_the_document(carer, A)
+    carer.can_use("Atrial fibrillation")
+    carer.press("Download")
+    assert "1001-result-0-0" in saves(carer, "Whole record as FHIR").read_text()
+    carer.page.close()
+
+    hides_her_visit(patient)
+    doctor = person(PRACTITIONER)
+    finds(doctor, "1001")
+    doctor.sees("Penicillin")
+    doctor.misses("Loading…")
+    patient.go("Who looked")
+    patient.renews_until(PEOPLE[PRACTITIONER])
+    expect(patient.page.get_by_role("heading", name="Pat, acting for you")).to_have_count(1)
+    expect(patient.page.get_by_role("heading", name=PEOPLE[PRACTITIONER])).to_have_count(1)
+    patient.can_use("Kinds of records")
+    patient.misses("vaccinations")
+
+    doctor.go("With the patient")
+    patient.scans(doctor)
+    patient.can_use("I allow this")
+    expect(patient.page.get_by_role("button", name="I allow this")).to_be_in_viewport(ratio=1)
+
+
+def test_an_emergency_finds_a_stranger_and_opens_without_the_own_gateway(region: Region, person: Visit) -> None:
+    doctor = person(PRACTITIONER)
+    doctor.sees("Patient's number")
+    breaks_the_glass(doctor, "900-2 1980-03-15")
+    doctor.can_use("No patient was found.")
+    breaks_the_glass(doctor, "900-2 14.3.1980")
+    sees_the_document(doctor, B)
+    doctor.can_use("Penicillin")
+    doctor.press("Close the chart")
+
+    region.city.pid("1002")
+    region.city.stop("gateway", by=signal.SIGKILL)
+    breaks_the_glass(doctor, "1002")
+    doctor.sees(f"Records from {B}.")
+    doctor.can_use("FHIR server cannot be reached")
