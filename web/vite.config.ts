@@ -82,8 +82,8 @@ export default defineConfig({
     reportCompressedSize: true,
     rolldownOptions: {
       output: {
-        // A patient loads all of these modules anyway, and they compress better as two files than as a dozen.
-        codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/screens\.ts$/ }] },
+        // A patient loads nearly all of these modules anyway, and they compress better as two files than as a dozen.
+        codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/(screens|core\/opening|parts\/Table|patient\/sign-in\/(copying|way-back))\.(ts|svelte)$/ }] },
         chunkFileNames: ({ name }) => `assets/${folderOf(name)}[name]-[hash].js`,
       },
     },

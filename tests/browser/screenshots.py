@@ -32,23 +32,26 @@ def save(image: Image.Image, name: str) -> None:
 
 
 def of_doctor(hospitals: Hospitals) -> Image.Image:
+    hospitals.permit(B, reader=A, is_sensitive=False)
     for hospital in (B, A):  # Both accesses appear in the patient's log.
         doctor = hospitals.doctor(hospital)
         doctor.type("Patient's number", hospitals.world.stage.patient[hospital].did.hex())
         doctor.press("Find the patient")
         expect(doctor.page.locator("canvas").first).to_be_visible()
-    return picture(doctor, 1280, 1220)
+    doctor.sees(f"Records from {A} and {B}.")
+    return picture(doctor, 1280, 800)
 
 
 def of_patient(hospitals: Hospitals) -> Image.Image:
     patient = hospitals.patient()
     patient.renews_until(f"Records at {B}")
     screens = [picture(patient, *PHONE)]
-    patient.go("My records")
+    patient.go("My medicines")
     patient.unlocks("Open my records")
-    patient.sees("Latex")
+    patient.sees("Apixaban")
     screens.append(picture(patient, *PHONE))
     patient.page.emulate_media(color_scheme="dark")
+    patient.press("Summary")
     heading = patient.page.get_by_role("heading", name="Vital signs")
     heading.evaluate("heading => { heading.scrollIntoView(); scrollBy(0, -30) }")
     screens.append(picture(patient, *PHONE))
@@ -64,7 +67,7 @@ def main() -> None:
         tempfile.TemporaryDirectory() as folder,
         sync_playwright() as playwright,
         browsers.launch(playwright, Path(folder)) as browser,
-        two_hospitals(browser, Path(folder), results=30) as hospitals,
+        two_hospitals(browser, Path(folder), results=30, are_connected=True) as hospitals,
     ):
         save(of_doctor(hospitals), "doctor.png")
         save(of_patient(hospitals), "patient.png")

@@ -113,7 +113,7 @@ class SummaryDocuments:
             name = "/".join(target_of(reference, self.chart.base) or ())
             own = (one for one in self.chart.records if one.hospital == document.hospital)
             found = next((x for x in own if x.name == name or reference == f"urn:uuid:{x.resource.get('id')}"), None)
-            return found and SummaryRow(found, self.chart.product_of(found.resource))
+            return None if found is None else SummaryRow(found, self.chart.product_of(found.resource))
         if (resource := content.resources.get(reference)) is None:
             return None
         address = product_reference(resource)

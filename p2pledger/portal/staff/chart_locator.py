@@ -85,7 +85,7 @@ class ChartLocator:
             found = await _Search(self.charts, self.identities, person, asked, signer).find(identity)
         text, pids = f"{form.number} {form.birth_date}", [*filter(None, [found.pid])]
         await SearchLog(requests.employer).add(person, text, pids, is_emergency=True)
-        await browser.send("found", found.pid, found.outcome != "unsupported")
+        await browser.send("located", found.pid, found.outcome != "unsupported")
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Send the browser a `ChartPlace`. Raises InvalidInput, Unavailable, PeerFault, StoreError and TooSlowError."""

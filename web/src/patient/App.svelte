@@ -11,10 +11,10 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { type Way, words } from '../words'
+  import Claim from './Claim.svelte'
   import Home from './Home.svelte'
   import Houses from './Houses.svelte'
   import Later from './Later.svelte'
-  import Lazy from './Lazy.svelte'
   import OtherPortals from './OtherPortals.svelte'
   import { Patient } from './patient.svelte'
   import Servers from './Servers.svelte'
@@ -76,7 +76,7 @@
     <main>
       {#key link}
         {#if place === 'claim' || (found.step === 'start' && way === 'code' && !place)}
-          <Lazy load={() => import('./Claim.svelte')}>{#snippet children({ default: Claim })}<Claim {ledger} {link} {next} />{/snippet}</Lazy>
+          <Claim {ledger} {link} {next} />
         {:else if place === 'help'}
           <Later>{#snippet children({ Help })}<Help {ledger} {link} />{/snippet}</Later>
         {:else if link && !(place === 'lost' && found.step === 'recovery')}
@@ -101,7 +101,7 @@
           <Title text={words.start.ways.lost} />
           <Later>{#snippet children({ Replacing })}<Replacing {ledger} members={found.members} {next} />{/snippet}</Later>
         {:else if found.step === 'code'}
-          <Lazy load={() => import('./Claim.svelte')}>{#snippet children({ default: Claim })}<Claim {ledger} link={found.typed} {next} />{/snippet}</Lazy>
+          <Claim {ledger} link={found.typed} {next} />
         {:else if found.step === 'houses'}
           <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
         {:else}

@@ -6,8 +6,8 @@
   import { mayHavePasskey } from '../passkey'
   import { words } from '../words'
   import Alerts from './Alerts.svelte'
+  import Claim from './Claim.svelte'
   import Later from './Later.svelte'
-  import Lazy from './Lazy.svelte'
   import Looked from './Looked.svelte'
   import { type Patient } from './patient.svelte'
   import { Person } from './person.svelte'
@@ -61,7 +61,7 @@
       {:else if place === 'back'}
         <Later>{#snippet children({ WayBack })}<WayBack {patient} isOptional done={next} />{/snippet}</Later>
       {:else if place === 'claim'}
-        <Lazy load={() => import('./Claim.svelte')}>{#snippet children({ default: Claim })}<Claim ledger={patient.ledger} {link} {next} />{/snippet}</Lazy>
+        <Claim ledger={patient.ledger} {link} {next} />
       {:else if name}
         <Later>
           {#snippet children(screens)}
