@@ -439,9 +439,9 @@ def _overlay(
     authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased, sharing)
     records = OverlayReader(upstream, authoriser, limits.patients, Locator(parts.hints, "upstream"))
     routes = list[RouteGroup]()
-    if setup.welcome:
+    if setup.welcome or setup.config.portal:
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
-        guests = Guests(directory, setup.welcome)
+        guests = Guests(directory, setup.welcome, admits_proxies=setup.config.portal)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
     locks = ConditionLocks(parts.store.locks)
     return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks, sharing), routes

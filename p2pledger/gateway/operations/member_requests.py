@@ -154,7 +154,7 @@ class MemberRequests:
         await self.directory.merged(patient or NOBODY)  # A new link brings the duplicate's objections.
         kind = "DocumentReference" if _is_for_file(ask) else ask.search.types[0]
         chart = await PatientChart.of(self.directory, ask.search.pid, kind)
-        if not chart.is_open_to(requester):
+        if not (requester.is_proxy or chart.is_open_to(requester)):
             return chart.nothing(requester)
         results = await self._results(ask)
         lookup = await self.labeller.begin(results.patient, [one.item for one in results.records], requester.purpose)

@@ -41,7 +41,7 @@
     summary: [['results'], ['vitals'], ['letters']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
-  const FIRST_COLUMNS: Section[][] = [['allergies', 'alerts'], ['medicines'], ['problems']]
+  const FIRST_COLUMNS: Section[][] = [['allergies'], ['alerts', 'medicines'], ['problems']]
   let view = $derived<keyof typeof told.views | undefined>(first ? undefined : 'summary')
   let opened = $state.raw<Entry>()
 
@@ -140,6 +140,7 @@
     .columns :global(.stacks thead) { position: absolute; width: 1px; height: 1px; overflow: hidden; clip-path: inset(50%); }
     .columns :global(.stacks tbody tr) { display: flex; flex-wrap: wrap; align-items: baseline; column-gap: 0.5rem; padding: 0.15rem 0; }
     .columns :global(.stacks tbody :is(th, td)) { width: auto; padding: 0; }
+    .columns > :first-child :global(.detail[data-label]::before), .columns :global(.dose::before) { content: attr(data-label) ': '; color: var(--soft); }
     .columns :global(.stacks .date) { margin-left: auto; font-size: 0.8rem; }
   }
   @media (max-width: 40rem) {

@@ -66,7 +66,7 @@ export function describeAllergy(allergy: AllergyIntolerance): Description {
   const denied = denial === 'substance' ? told.noReactionTo(name) : denial && isBare && told.denials[denial]
   return {
     title: denied || name || told.unnamedAllergen,
-    detail: joinTexts([joinTexts(lines, '\n') || (!denial && told.notStated), categories && `(${categories})`], '\n'),
+    detail: joinTexts([joinTexts(lines, '\n') || (!denial && told.notStated), categories && `(${categories})`], ' '),
     badges,
     isNegation: denial !== undefined,
   }
