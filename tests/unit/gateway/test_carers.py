@@ -20,7 +20,7 @@ from p2pledger.http.federation_wire import (
     sign_request,
 )
 from p2pledger.primitives.codec import decode
-from tests.unit.gateway.place import observation
+from tests.unit.gateway.place import _settings, observation
 from tests.unit.gateway.test_limited_proxy import DEED
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.test_portal_access import with_portal
@@ -28,7 +28,10 @@ from tests.unit.health.world import FOREVER_MS
 
 
 @pytest.mark.slow
-async def test_a_proxy_reads_within_her_powers_and_only_while_she_has_them(tmp_path: Path) -> None:
+async def test_a_proxy_reads_within_her_powers_and_only_while_she_has_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.unit.gateway.place._settings", lambda *given: replace(_settings(*given), portal=True))
     async with with_portal(tmp_path, rules=4) as (place, gateway):
         child = place.patient("child", observation("pulse"), observation("virus", **HIV))
         carer, chain = place.people["ann"], place.chain.chain
