@@ -122,7 +122,9 @@ def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Vis
     patient.go("Who looked")
     patient.renews_until(PEOPLE[PRACTITIONER])
     expect(patient.page.get_by_role("heading", name="Pat, acting for you")).to_have_count(1)
-    expect(patient.page.get_by_role("heading", name=PEOPLE[PRACTITIONER])).to_have_count(1)
+    patient.renews()
+    his = patient.page.get_by_role("listitem").filter(has_text=PEOPLE[PRACTITIONER])
+    expect(his.filter(has_not_text="was refused")).to_have_count(1)  # The hidden visit's refusal stays in view.
     patient.can_use("Kinds of records")
     patient.misses("vaccinations")
 
