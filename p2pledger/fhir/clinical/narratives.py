@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from html import escape
 from xml.etree.ElementTree import Element, TreeBuilder
 
-from p2pledger.fhir.xml_text import check_size, parse_xml
+from p2pledger.fhir.xml_text import SEPARATOR, check_size, parse_xml
 
 _SAME = ("table", "thead", "tbody", "tfoot", "tr", "th", "td", "ul", "ol", "li", "sub", "sup", "b", "i", "div")
 _BLOCKS = ("p", "paragraph", "caption", "pre", "blockquote", "dt", "dd", "h1", "h2", "h3", "h4", "h5", "h6")
@@ -21,14 +21,14 @@ class _Tree:
     def start(self, qualified: str, attributes: Mapping[str, str]) -> None:
         self._depth, self._count = self._depth + 1, self._count + 1
         check_size(self._depth, self._count)
-        self.builder.start(qualified.rpartition(" ")[2], dict(attributes))
+        self.builder.start(qualified.rpartition(SEPARATOR)[2], dict(attributes))
 
     def text(self, data: str) -> None:
         self.builder.data(data)
 
     def end(self, qualified: str) -> None:
         self._depth -= 1
-        self.builder.end(qualified.rpartition(" ")[2])
+        self.builder.end(qualified.rpartition(SEPARATOR)[2])
 
 
 def tree_of(data: bytes) -> Element:
