@@ -51,7 +51,9 @@ def restrict(city, servers, record):
 def test_both_servers_end_with_the_same_records(tmp_path):
     with ExitStack() as stack:
         servers = behind, second = start_hapi(stack), start_hapi(stack)
-        city = stack.enter_context(open_region(tmp_path, Plan(["overlay"], has_pages=False, upstream=behind))).city
+        city = stack.enter_context(
+            open_region(tmp_path, Plan(modes=["overlay"], has_pages=False, upstream=behind))
+        ).city
         declare_feed(city)
         for step in day(0, BEDS):
             if isinstance(step, Restriction):
