@@ -132,13 +132,27 @@ class Fetcher:
 
         async def fetch(missing: set[Key]) -> list[ExtractedResource]:
             batches = _batches(name for _, name in missing)
-            await _run_concurrently([partial(self._find_by_id, kind, some) for some in batches])
+            find = self._find_in_directory if kind in DIRECTORY else self._find_by_id
+            await _run_concurrently([partial(find, kind, some) for some in batches])
             return [item for key in missing for item in self._named[key] or ()]
 
         if self.shared is None:
             await fetch(keys)
         else:
             self._named.update({key: [item] for key, item in (await self.shared.records(keys, fetch)).items()})
+
+    async def _find_in_directory(self, kind: str, ids: Sequence[str]) -> None:
+        """Find records that many patients of a list may refer to, such as their ward, once for all who wait."""
+
+        async def find(patients: Sequence[str]) -> dict[str, dict[Key, list[ExtractedResource] | None]]:
+            await self._find_by_id(kind, ids)
+            found = {(kind, name): self._named[kind, name] for name in ids}
+            return {} if None in found.values() else dict.fromkeys(patients, found)
+
+        if (shared := await in_bundle((kind, *ids), self._patient, find)) is None:
+            await self._find_by_id(kind, ids)
+        else:
+            self._named.update(shared)
 
     async def _find_by_id(self, kind: str, ids: Sequence[str]) -> None:
         """Search for several records at once, and read those that the search does not return one by one."""

@@ -10,7 +10,7 @@ from p2pledger.gateway.upstream import bundles
 from tests.unit.gateway.enrolling import link, person
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_long_charts import RESTRICTED
-from tests.unit.gateway.ward import found, put, ref, resource
+from tests.unit.gateway.ward import WARD, admit, found, put, ref, resource
 
 pytestmark = pytest.mark.slow
 NAMES = [f"p{number}" for number in range(8)]
@@ -35,6 +35,16 @@ async def test_a_result_inherits_from_its_report_whether_or_not_the_server_under
         )
         assert found(await place.get("Observation?status=final")) == NAMES[::2]
     assert found(await place.get("Observation?status=final")) == NAMES[::2]
+
+
+async def test_every_stay_inherits_from_the_ward_that_was_looked_up_for_all(place):
+    for name in NAMES:
+        admit(place, name)
+    put(place, resource("Location/ward"))
+    assert len(found(await place.get(WARD))) == len(NAMES)
+    psychiatry = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "PSY"}
+    put(place, resource("Location/ward", meta={"security": [psychiatry]}))
+    assert found(await place.get(WARD)) == []
 
 
 async def test_concurrent_lookups_of_links_are_bundled_and_each_gets_its_own(place):
