@@ -38,6 +38,7 @@ from p2pledger.vault.custodian_wire import (
     DescribeChart,
     DescribeChartOf,
     DescribeReader,
+    DoubtsReply,
     EndReply,
     Enrol,
     EnrolledReply,
@@ -55,6 +56,7 @@ from p2pledger.vault.custodian_wire import (
     ListCards,
     ListChanged,
     ListCosigned,
+    ListDoubts,
     ListIdentifiers,
     ListProposed,
     ListSlips,
@@ -144,7 +146,9 @@ _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
-R = TypeVar("R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply | SearchReply)
+R = TypeVar(
+    "R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply | SearchReply | DoubtsReply
+)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -282,6 +286,11 @@ class CustodianClient:
         listed = [replace(one, limits_classes=reply.limits_classes) for one in parts]
         return ChartListing(listed, reply.stamp, card, reply.only_adds, reply.is_restricted_here, reply.merged)
 
+    async def doubts(self, reader: PersonKeys, pid: bytes, purpose: Purpose) -> DoubtsReply | None:
+        """Return what `allowed` leaves out in doubt or because of a merge, or None if the service is too old."""
+        question = ListDoubts(Bytes16(reader.organisation), Bytes16(pid), purpose)
+        return await self._ask_if_supported(question, DoubtsReply, reader.signing)
+
     async def shared_ids(self, reader: PersonKeys, question: FindSharedIds) -> tuple[str, ...] | None:
         """Return the ids that another chart uses too, or None if the service cannot tell just now or is too old."""
         reply = await self._ask_if_supported(question, SharedIdsReply, reader.signing)
@@ -367,7 +376,13 @@ class CustodianClient:
 
     async def _ask_if_supported(
         self,
-        question: EnrolmentRequest | ListChanged | JudgeRequest | StaffRequest | FindSharedIds | SearchRequest,
+        question: EnrolmentRequest
+        | ListChanged
+        | JudgeRequest
+        | StaffRequest
+        | FindSharedIds
+        | SearchRequest
+        | ListDoubts,
         kind: type[R],
         reader: SigningKey | None = None,
     ) -> R | None:
@@ -606,7 +621,7 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
-    if isinstance(request, SearchRequest):
+    if isinstance(request, SearchRequest | ListDoubts):
         return 4
     if isinstance(request, JudgeRequest):
         return 3

@@ -1,7 +1,7 @@
 """Serve a hospital's label tables and role limits to its gateways, and compare them with a gateway's own copies."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, label_names, label_path
@@ -59,7 +59,7 @@ class Rules:
 
     def differences(self, home: "Rules") -> Iterator[str]:
         """Name what this gateway has otherwise than the home. If the home has no rules of a kind, these are no copy."""
-        if home.labels.names != _DEFAULT.names or home.program is not None:
+        if replace(home.labels, is_narrow=False).names != _DEFAULT.names or home.program is not None:
             theirs = {one.name for one in home.labels.tables}
             yield from (f"the label table {one.name}" for one in self.labels.tables if one.name not in theirs)
             values = ([getattr(one, name) for one in (self.labels, home.labels, _DEFAULT)] for name in _SETTINGS)
@@ -83,4 +83,7 @@ def combined_labels(own: LabellingPolicy, home: LabellingPolicy) -> LabellingPol
         own.restricts_unexamined or home.restricts_unexamined,
         home.unclassified_percent_max if percent == _DEFAULT.unclassified_percent_max else percent,
         (*own.waiting_tags, *home.waiting_tags),
+        (own.is_narrow or home.is_narrow)
+        and not any(x.is_wide or x.stated_inheritance == "standard" for x in (own, home)),
+        own.stated_inheritance or home.stated_inheritance,
     )

@@ -11,7 +11,7 @@ from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.daemon import committed_roots, own_store
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.label_files import LabelFiles
-from p2pledger.custodian.ingest.label_findings import label_findings
+from p2pledger.custodian.ingest.label_findings import inheritance_costs, label_findings
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.custodian.service.database import custodian_of, open_tables
@@ -43,6 +43,8 @@ def _check(home: Home) -> Checkup:
     else:
         for one in label_findings(policy, survey, home.layout.labels):
             health.fail(one.reason, one.remedy)
+        for one in inheritance_costs(policy, home.layout.labels) if survey.clinical else ():
+            health.note(one.reason, one.remedy)
     return health
 
 

@@ -11,7 +11,9 @@ Labels spread in three steps, and what a record gains in one step is not passed 
 3. `SHARED`. What exists only for a record shares its labels: its order, specimen, study, booking and file. This comes
    last, so that a blood sample does not carry the labels of one test to another.
 
-A hospital can choose the wide rule, under which ordinary care is not exempt from the second step.
+A hospital can choose the wide rule, under which ordinary care is not exempt from the second step. Under the narrow
+rule, a stay in hospital is exempt too, with its flags, orders and tasks. It passes its diagnoses on to its letters,
+and keeps them if it could reveal one; `reduced_stays` then has the part that may be shown.
 
 `inherited` applies the rule to records that are at hand. `links`, `steps_from_target` and `steps_from_referrer` tell a
 caller that has only some records of a chart which others it must fetch first.
@@ -47,6 +49,13 @@ _TELL_OF_THE_VISIT = frozenset(
     | _MEDICINES
 )
 """Resource types that can reveal what a visit was about, even if no table knows their codes."""
+_WARD_CARE = (
+    frozenset({"Flag", "Task", "ServiceRequest", "DeviceRequest", "NutritionOrder", "RequestGroup"}) | _MEDICINES
+)
+_STAY_CLASSES = frozenset({"IMP", "ACUTE", "NONAC", "SS", "OBSENC", "EMER", "I", "E", "INPATIENT", "EMERGENCY"})
+"""The codes and names for `Encounter.class`, in HL7 v3 and v2, which say that the patient is in the hospital's care."""
+_REFERRAL_CODES = frozenset({"3457005", "306206005", "11429006", "409063005", "57133-1"})
+"""SNOMED CT's and LOINC's general codes for referrals, consultations and counselling."""
 _TEST_CATEGORIES = frozenset({"108252007", "363679005", "lab", "laboratory", "imaging", "radiology", "rad"})
 """SNOMED CT's categories for laboratory and imaging orders, and the usual local codes and names for them."""
 _TEST_WORDS = frozenset(
@@ -104,6 +113,11 @@ class RecordLinks:
     references: tuple[tuple[str | None, str], ...]
     is_ordinary_care: bool = False
     """Whether it is a medicine, test, result, vaccination or allergy, which the diagnoses of its visit do not hide."""
+    is_stay: bool = False
+    """Whether it is an inpatient's or an emergency visit."""
+    is_ward_care: bool = False
+    """Whether it is a flag, order or task, other than a referral."""
+    has_narrative: bool = False
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordLinks":
@@ -111,7 +125,21 @@ class RecordLinks:
         resource = item.resource
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
-        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(item))), _is_ordinary_care(item))
+        kinds = _is_ordinary_care(item), _is_stay(item), _is_ward_care(item)
+        return RecordLinks(item.resource_type, known, (*dict.fromkeys(_references(item)),), *kinds, "text" in resource)
+
+
+def _is_stay(item: ExtractedResource) -> bool:
+    codings = objects_in(item.resource.get("class")) if item.resource_type == "Encounter" else ()
+    return any(str(one.get(name)).upper() in _STAY_CLASSES for one, _ in codings for name in ("code", "display"))
+
+
+def _is_ward_care(item: ExtractedResource) -> bool:
+    if item.resource_type not in _WARD_CARE:
+        return False
+    concepts = [item.resource.get("code"), item.resource.get("category")]
+    has_code = any(str(one.get("code")) in _REFERRAL_CODES for one, _ in objects_in(concepts))
+    return not has_code and not any(word.startswith(("refer", "consult")) for word in _words(concepts))
 
 
 def _is_ordinary_care(item: ExtractedResource) -> bool:
@@ -234,6 +262,7 @@ def inherited(
     *,
     direct: Sequence[set[Label]] | None = None,
     is_wide: bool = False,
+    is_narrow: bool = False,
 ) -> list[set[Label]]:
     """Return each record's `own` labels, plus those inherited from the others and from records ingested earlier.
 
@@ -242,44 +271,98 @@ def inherited(
     `earlier` is called only if a record refers to something that is not among `records`. `identified`, which gives
     identifiers in place of ids, is called only if such a reference is by identifier.
     """
-    places: dict[str, list[int]] = defaultdict(list)
-    for index, record in enumerate(records):
-        for name in record.names:
-            places[name].append(index)
-    labels, later = [set(found) for found in (own if direct is None else direct)], [set(found) for found in own]
-    attached, heirs = set[int](), {step: defaultdict[int, list[int]](list) for step in Step}
-    by_id, by_identifier = cache(lambda: _by_name(earlier())), cache(lambda: _by_name(identified()))
-    for source, record in enumerate(records):
-        for kind, name in record.references:
-            for target in (one for one in places.get(name, ()) if kind in (None, records[one].kind)):
-                target_kind = records[target].kind
-                attached.add(target)
-                if _is_ward(target_kind, record.kind):  # A bare R says that a place is secret, not what it treats.
-                    labels[source] |= own[target] - {"R"}
+    graph = LabelGraph(records, is_wide=is_wide, is_narrow=is_narrow)
+    return graph.spread(own, own if direct is None else direct, earlier, identified).labels
+
+
+@dataclass(frozen=True, slots=True)
+class Spread:
+    """The labels of some records, by their positions."""
+
+    labels: list[set[Label]]
+    reduced: Mapping[int, set[Label]]
+    """Under the narrow rule, the labels that each stay has without its diagnoses."""
+
+
+class LabelGraph:
+    """The ways along which labels pass between some records of one chart."""
+
+    def __init__(self, records: Sequence[RecordLinks], *, is_wide: bool, is_narrow: bool) -> None:
+        self._records, self._is_wide = records, is_wide
+        self._places = defaultdict[str, list[int]](list)
+        for index, record in enumerate(records):
+            for name in record.names:
+                self._places[name].append(index)
+        self._stays = {index for index, record in enumerate(records) if is_narrow and record.is_stay}
+        self._targets = [[x for one in record.references for x in self.resolve(*one)] for record in records]
+
+    def resolve(self, kind: str | None, name: str) -> list[int]:
+        """Return the positions of the records that a reference names."""
+        return [one for one in self._places.get(name, ()) if kind in (None, self._records[one].kind)]
+
+    def spread(
+        self,
+        own: Sequence[set[Label]],
+        direct: Sequence[set[Label]],
+        earlier: Callable[[], Iterable[EarlierRecord]] = nothing,
+        identified: Callable[[], Iterable[EarlierRecord]] = nothing,
+    ) -> Spread:
+        """Apply the three steps. The arguments are as for `inherited`."""
+        records, heirs = self._records, self._heirs()
+        first, later = [set(found) for found in direct], [set(found) for found in own]
+        attached = {target for some in self._targets for target in some}
+        for source, targets in enumerate(self._targets):
+            wards = (one for one in targets if _is_ward(records[one].kind, records[source].kind))
+            first[source].update(*(own[one] - {"R"} for one in wards))  # A bare R does not say what a place treats.
+        for source, kind, found in self._earlier_targets(earlier, identified):
+            steps = steps_from_target(kind, records[source], is_wide=self._is_wide)
+            # Stored labels do not say in which step they came. Those of a visit count as its diagnoses.
+            if kind not in _VISITS and Step.DIRECT in steps:
+                first[source].update(found)
+            elif Step.DIAGNOSIS in steps:
+                later[source].update(found)
+            attached.add(source)
+        spread_to_heirs(first, heirs[Step.DIRECT])
+        labels = [one | other for one, other in zip(first, later, strict=True)]
+        spread_to_heirs(labels, heirs[Step.DIAGNOSIS])
+        spread_to_heirs(labels, heirs[Step.SHARED])
+        for index, record in enumerate(records):
+            if record.kind == "Binary" and index not in attached:
+                labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
+        for stay in self._stays:
+            named = later[stay].union(*(labels[one] for one in self._targets[stay] if may_be_reason(records[one].kind)))
+            if named <= first[stay] and not records[stay].has_narrative:
+                labels[stay] = first[stay]
+        return Spread(labels, {stay: first[stay] for stay in self._stays})
+
+    def _heirs(self) -> Mapping[Step, Mapping[int, Sequence[int]]]:
+        heirs = {step: defaultdict[int, list[int]](list) for step in Step}
+        for source, record in enumerate(self._records):
+            for target in self._targets[source]:
+                if _is_ward(kind := self._records[target].kind, record.kind):
                     continue
-                for step in steps_from_target(target_kind, record, is_wide=is_wide):
+                is_exempt = record.is_ward_care and target in self._stays
+                for step in (Step.DIRECT,) if is_exempt else steps_from_target(kind, record, is_wide=self._is_wide):
                     heirs[step][target].append(source)
-                for step in steps_from_referrer(record.kind, target_kind, is_wide=is_wide):
+                for step in steps_from_referrer(record.kind, kind, is_wide=self._is_wide):
                     heirs[step][source].append(target)
-            if name in places or kind in _PASS_NOTHING:
-                continue
-            for known_kind, found in (by_identifier if "|" in name else by_id)().get(name, ()):
-                if kind in (None, known_kind) and known_kind not in _PASS_NOTHING:
-                    steps = steps_from_target(known_kind, record, is_wide=is_wide)
-                    # Stored labels do not say in which step they came. Those of a visit count as its diagnoses.
-                    if known_kind not in _VISITS and Step.DIRECT in steps:
-                        labels[source].update(found)
-                    elif Step.DIAGNOSIS in steps:
-                        later[source].update(found)
-                    attached.add(source)
-    spread_to_heirs(labels, heirs[Step.DIRECT])
-    labels = [first | second for first, second in zip(labels, later, strict=True)]
-    spread_to_heirs(labels, heirs[Step.DIAGNOSIS])
-    spread_to_heirs(labels, heirs[Step.SHARED])
-    for index, record in enumerate(records):
-        if record.kind == "Binary" and index not in attached:
-            labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
-    return labels
+        return heirs
+
+    def _earlier_targets(
+        self, earlier: Callable[[], Iterable[EarlierRecord]], identified: Callable[[], Iterable[EarlierRecord]]
+    ) -> Iterator[tuple[int, str, tuple[Label, ...]]]:
+        """Yield each record that refers to one that was ingested earlier, with that one's type and labels."""
+        by_id, by_identifier = cache(lambda: _by_name(earlier())), cache(lambda: _by_name(identified()))
+        for source, record in enumerate(self._records):
+            for kind, name in record.references:
+                if name not in self._places and kind not in _PASS_NOTHING:
+                    known = (by_identifier if "|" in name else by_id)().get(name, ())
+                    yield from ((source, *x) for x in known if kind in (None, x[0]) and x[0] not in _PASS_NOTHING)
+
+
+def may_be_reason(kind: str) -> bool:
+    """Return whether a visit's reference to a record of this type can tell what the visit was about."""
+    return kind not in _PASS_NOTHING and kind not in _VISITS
 
 
 def spread_to_heirs(labels: list[set[T]], heirs: Mapping[int, Sequence[int]]) -> None:

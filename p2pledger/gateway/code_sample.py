@@ -11,7 +11,7 @@ import trio
 from cachetools import TTLCache
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
-from p2pledger.custodian.ingest.label_findings import label_findings, unclassified_findings
+from p2pledger.custodian.ingest.label_findings import inheritance_costs, label_findings, unclassified_findings
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.gateway.hospital_rules import HOME_LABELS
@@ -80,6 +80,14 @@ class LabelCheck:
         return found
 
 
+def inheritance_remarks(in_force: Callable[[], LabellingPolicy]) -> list[StoreFinding]:
+    """Return what a gateway's rule of inheritance hides from a ward. `LabelCheck` reports an unusable policy."""
+    try:
+        return [*inheritance_costs(in_force(), HOME_LABELS)]
+    except (InvalidInput, Unavailable):
+        return []
+
+
 async def label_findings_in_folder(setup: GatewaySetup) -> list[StoreFinding]:
     """Check the labels of a gateway that need not be running. In vault mode, the custodian labels the records."""
     if setup.config.mode != "overlay" or setup.config.overlay is None:
@@ -87,7 +95,7 @@ async def label_findings_in_folder(setup: GatewaySetup) -> list[StoreFinding]:
     async with setup.http_client() as http, setup.upstream(http) as upstream:
         assert upstream is not None, "the settings name an upstream server"
         check = LabelCheck(upstream, setup.config.overlay.test_patient)
-        return await check.findings(setup.labelling_policy)
+        return [*await check.findings(setup.labelling_policy), *inheritance_remarks(setup.labelling_policy)]
 
 
 async def _survey(

@@ -11,7 +11,7 @@ from starlette.routing import Route
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.validator_addresses import with_published_validators
-from p2pledger.gateway.code_sample import LabelCheck
+from p2pledger.gateway.code_sample import LabelCheck, inheritance_remarks
 from p2pledger.gateway.health import check_running
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway
@@ -30,6 +30,7 @@ def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
         found = [*findings_of(setup, report, results), *await _unused_nodes(setup, running)]
         if labels is not None and not any(one.is_fault for one in found):  # An outage must be reported in time.
             found += await labels.findings(running.rules.labels)
+            found += inheritance_remarks(running.rules.labels)
         found += await running.fhir.feeds.findings(running.rules.undeclared_programs())
         return JSONResponse([one._asdict() for one in found])
 

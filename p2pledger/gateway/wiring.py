@@ -433,6 +433,7 @@ def _overlay(
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
     if setup.config.mode != "overlay" or setup.config.overlay is None or upstream is None:
         return None
+    upstream = replace(upstream, reduces_stays=lambda: policy().is_narrow)
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     sharing = LabelSharing(parts.details.chains.stores, setup.config.leases.trust_s, limits.memory_mib * 2**20 // 16)

@@ -302,6 +302,17 @@ class ListCosigned(Record, frozen=True, tag=222):
     question: ListChanged | ListVersions | ListPage | ListSummaryPage
 
 
+class ListDoubts(Record, frozen=True, tag=510):
+    """Ask what the reader's list lacks although the patient has not named it. Reply: DoubtsReply.
+
+    Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    organisation: Bytes16
+    pid: Bytes16
+    purpose: Purpose
+
+
 class FindSharedIds(Record, frozen=True, tag=315):
     """Ask which of these `Type/id` any other chart uses or has used. Reply: SharedIdsReply.
 
@@ -480,6 +491,7 @@ CustodianRequest: TypeAlias = (
     | RightsRequest
     | FindSharedIds
     | SearchRequest
+    | ListDoubts
 )
 
 
@@ -662,6 +674,15 @@ class VersionsReply(Record, frozen=True, tag=38):
     newest_first: tuple[RecordRef, ...]
 
 
+class DoubtsReply(Record, frozen=True, tag=511):
+    """The reply to ListDoubts."""
+
+    in_doubt: tuple[str, ...] = ()
+    """The types of the records that are withheld only because their visit or author is unclear."""
+    is_closed_by_merge: bool = False
+    """Whether a restriction of a part of one chart closes a merged chart of this patient."""
+
+
 class SharedIdsReply(Record, frozen=True, tag=316):
     """The ids that another chart uses too, without saying whose. A copy of the same directory record does not count."""
 
@@ -748,6 +769,7 @@ CustodianReply: TypeAlias = (
     | VersionsReply
     | SharedIdsReply
     | SearchReply
+    | DoubtsReply
     | ReaderReply
     | AccessReply
     | IdentifierReply

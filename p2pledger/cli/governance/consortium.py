@@ -71,7 +71,9 @@ def create_local(
       p2pledger genesis create-local /tmp/net --members 4
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
     from p2pledger.node.genesis.ceremony import assign_vault_ports, create_consortium, default_members
+    from p2pledger.node.home.home import write_new
 
     chosen = BY_NAME[profile]
     if rules < chosen.rules_min:
@@ -88,6 +90,8 @@ def create_local(
         rules=rules,
         application=application,
     )
+    for one in made:
+        write_new(one.home / DEFAULTS, NEW_DEFAULTS)
     rows = [
         {
             "name": one.name,

@@ -40,6 +40,7 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
       p2pledger node init --home city --name "City Hospital" --kind hospital \\
           --card city.json
     """
+    from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
     from p2pledger.node.config import AUTO_ERASE, OWN_KEYS
     from p2pledger.node.genesis.ceremony import card_to_json, init_member
     from p2pledger.node.home.home import write_new
@@ -50,6 +51,7 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
     identifier = bytes.fromhex(organisation) if organisation else None
     card = init_member(session.home, name, kind, identifier, session.organisation_keys)
     write_new(session.home / AUTO_ERASE, b"")
+    write_new(session.home / DEFAULTS, NEW_DEFAULTS)
     write_new(session.home / OWN_KEYS, b"")
     text = card_to_json(card)
     if card_path is not None:

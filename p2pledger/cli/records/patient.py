@@ -1,5 +1,6 @@
 """`p2pledger patient`: a hospital's desk records paper forms, issues claim codes and merges duplicates."""
 
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -287,6 +288,14 @@ def merge(options: DeskOptions, who: str, other: str) -> None:
     pids = options.patient(who).pid, options.patient(other).pid
 
     async def work(desk: "PatientDesk") -> None:
+        if await desk.would_close_a_chart(*pids):
+            say(
+                "warning: the patient has restricted a part of one record, so this merge closes the other chart, with "
+                "its allergies and its stay. Tell those who treat her. To reopen it, she needs a code from "
+                "'patient claim-code'"
+            )
+            if sys.stdin.isatty():
+                click.confirm("Merge them?", abort=True, err=True)
         await desk.merge(*pids)
         say("the records are merged")
         if not desk.registry.sender.has_enrolment:

@@ -89,7 +89,9 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
           --issuer https://login.example.org
     """
     from p2pledger.cli.governance.genesis_options import parse_pairs
+    from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
     from p2pledger.gateway import folder as folders
+    from p2pledger.node.home.home import write_new
 
     if (authorise or settings) and find_spec("tomlkit") is None:
         raise ConfigError(f"--authorise and --set need tomlkit: {how_to_install('gateway')}")
@@ -99,6 +101,8 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
     where = folders.Addresses(**urls, node=f"{listen}={name}", office=f"{home.config.vault_listen}={name}")
     genesis = home.layout.genesis.read_bytes()
     account = folders.create(folder, where, genesis, home.card.organisation, parse_pairs(settings))
+    if not home.config.vault.gateways and not (home.layout.root / DEFAULTS).exists():
+        write_new(folder / DEFAULTS, NEW_DEFAULTS)  # A further gateway must label as the existing ones do.
     if authorise:
         try:
             folders.authorise(home.layout.config, account)

@@ -7,7 +7,7 @@ again. The rule itself is in `fhir.inheritance`. Storing the result is left to `
 import json
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
@@ -84,10 +84,14 @@ class ChartLabeller:
         """
         incoming, unreadable = self.judges.facts(items), set[RecordRef]()
         chart = self._chart(pid, replaced, _is_sensitive)
-        labels = spread([*incoming, *self._held(chart, unreadable)], is_wide=self.judges.is_wide)
+        # Under the narrow rule, a stay passes its diagnoses on without being sensitive itself.
+        if has_carriers := self.judges.is_narrow and bool(chart.latest):
+            chart = self._chart(pid, replaced, lambda one: _is_sensitive(one) or one.resource_type == "Encounter")
+        labels = self._spread([*incoming, *self._held(chart, unreadable)])
         heirs = []
-        if any(labels[: len(incoming)]) and (chart := self._chart(pid, replaced, lambda _: True)).latest:
-            labels = spread([*incoming, *self._held(chart, unreadable)], is_wide=self.judges.is_wide)
+        may_pass_on = any(labels[: len(incoming)]) or (has_carriers and any(one.links.is_stay for one in incoming))
+        if may_pass_on and (chart := self._chart(pid, replaced, lambda _: True)).latest:
+            labels = self._spread([*incoming, *self._held(chart, unreadable)])
             today = zip(chart.latest, map(by_reason, labels[len(incoming) :]), strict=True)
             heirs = [(one, found) for one, found in today if not covers(one[1].labels, found)]
         judged = LabellingResult.of(incoming, labels[: len(incoming)])
@@ -97,7 +101,10 @@ class ChartLabeller:
         """Return a chart's records with the labels that they would get today. Raises as `Vault.open_record` does."""
         chart = self._chart(pid, (), lambda _: True)
         facts = self._held(chart, None) if keeps_unexplained else self._facts(chart.latest, None)
-        return list(zip(chart.latest, spread(facts, is_wide=self.judges.is_wide), strict=True))
+        return list(zip(chart.latest, self._spread(facts), strict=True))
+
+    def _spread(self, facts: Sequence[RecordFacts]) -> list[set[Label]]:
+        return spread(facts, is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
 
     def _chart(self, pid: bytes, replaced: Collection[RecordRef], is_wanted: Callable[[ManifestEntry], bool]) -> _Chart:
         found, relabelled = dict[RecordRef, Stored](), set[bytes]()
@@ -127,6 +134,7 @@ class ChartLabeller:
         found = {place: facts for place, (_, entry) in enumerate(stored) if (facts := self.cache.get(policy, entry))}
         missing = [place for place in range(len(stored)) if place not in found]
         batches = {stored[place][0].batch_id: stored[place][0] for place in missing}
+        addresses = {batch_id: one.links for batch_id, one in batches.items() if self.judges.is_narrow}
         sources = {batch_id: one.sources for batch_id, one in batches.items()}
 
         def item(index: int) -> ExtractedResource:
@@ -137,9 +145,10 @@ class ChartLabeller:
 
         items = LazySequence(item, len(missing))
         for place, facts in zip(missing, self.judges.facts(items) if missing else (), strict=True):
-            (manifest, entry), found[place] = stored[place], facts
+            manifest, entry = stored[place]
+            found[place] = _with_visits(facts, entry, addresses[manifest.batch_id]) if self.judges.is_narrow else facts
             if manifest.ref(entry.index) not in (unreadable or ()):
-                self.cache.put(policy, entry, facts)
+                self.cache.put(policy, entry, found[place])
         return [found[place] for place in range(len(stored))]
 
     def stored_item(self, index: int, stored: Stored, unreadable: set[RecordRef] | None) -> ExtractedResource:
@@ -165,6 +174,14 @@ class ChartLabeller:
 def stated_file(data: bytes) -> dict[str, Any]:
     """Return a Binary with the findings in a file whose labels are stated, so that it does not count as unexamined."""
     return with_findings({"resourceType": "Binary"}, replace(examine([data]), is_examined=True))
+
+
+def _with_visits(facts: RecordFacts, entry: ManifestEntry, addresses: Mapping[int, Mapping[str, str]]) -> RecordFacts:
+    """Add the visits that a record names by `urn:`, since a stay's stored labels do not tell of its diagnoses."""
+    targets = (one.partition("/") for one in addresses.get(entry.index, {}).values())
+    references = (*facts.links.references, *((kind, name) for kind, _, name in targets if kind == "Encounter"))
+    names = facts.links.names.union([entry.resource_id] if entry.resource_id and facts.links.is_stay else [])
+    return replace(facts, links=replace(facts.links, references=references, names=names))
 
 
 def _is_sensitive(entry: ManifestEntry) -> bool:

@@ -29,6 +29,18 @@ def label_findings(policy: LabellingPolicy, survey: CodeSurvey, folder: Path) ->
     yield from unclassified_findings(policy, survey, folder)
 
 
+def inheritance_costs(policy: LabellingPolicy, folder: Path) -> Iterator[StoreFinding]:
+    """Yield a remark on what the standard or the wide rule of inheritance hides from a ward."""
+    if not policy.is_narrow:
+        rule, more = ("wide", "medicines, reports, ") if policy.is_wide else ("standard", "")
+        yield StoreFinding(
+            f'with inheritance = "{rule}", a sensitive diagnosis such as delirium takes a patient off the ward list, '
+            f"and hides the stay's {more}flags, orders and tasks",
+            f'set inheritance = "narrow" in {folder / SETTINGS}',
+            is_fault=False,
+        )
+
+
 def unclassified_findings(policy: LabellingPolicy, survey: CodeSurvey, folder: Path) -> Iterator[StoreFinding]:
     """Yield what the hospital has yet to classify or to accept."""
     table = folder.with_name(UNCLASSIFIED)

@@ -9,14 +9,20 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
 SETTINGS = "settings.toml"
+DEFAULTS = "label-defaults.toml"
+"""The file beside the folder that gives a new hospital another default `inheritance`.
+
+`settings.toml` cannot hold that, because operators' scripts create the folder and replace that file.
+"""
+NEW_DEFAULTS = b'# The default for labels/settings.toml, which overrides it.\ninheritance = "narrow"\n'
 _BYTES_MAX = 1024 * 1024
 
 
 class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `labels/settings.toml`."""
 
-    inheritance: Literal["standard", "wide"] = "standard"
-    """With `wide`, the diagnoses of a visit also label its medicines, its reports and their results."""
+    inheritance: Literal["narrow", "standard", "wide"] | None = None
+    """How far the diagnoses of a visit reach (`fhir.inheritance`). If no file says, it is `standard`."""
     unexamined_files: Literal["normal", "restricted"] = "normal"
     """How a file counts if its content cannot be examined, as that of a scan cannot. It has its records' labels too."""
     unclassified_percent_max: Annotated[float, msgspec.Meta(ge=0, le=100)] = 10
@@ -28,6 +34,6 @@ class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         try:
             return msgspec.toml.decode(text_of(data, str(path), _BYTES_MAX), type=LabelSettings)
         except msgspec.DecodeError as error:
-            known = 'inheritance = "standard" or "wide", unexamined_files = "normal" or "restricted", '
+            known = 'inheritance = "narrow", "standard" or "wide", unexamined_files = "normal" or "restricted", '
             known += "and unclassified_percent_max = 0 to 100"
             raise InvalidInput(f"{path}: {error}; the settings are {known}") from error

@@ -7,10 +7,10 @@ The organisation's files are in the folder `labels` of its home:
     *.toml         a table that `labels build` has derived from a release
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
-    settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too;
+    settings.toml  inheritance = "narrow", "standard" or "wide" says how far the diagnoses of a visit reach;
                    unexamined_files = "restricted" restricts scans and other files that have no codes
 
-One more table, `unclassified.csv`, lies beside that folder (`unclassified_file`).
+One more table, `unclassified.csv`, lies beside that folder (`unclassified_file`), as does `label-defaults.toml`.
 
 The organisation's tables override the built-in one. The program can only add labels. A record that its source marked as
 sensitive always stays restricted.
@@ -27,7 +27,7 @@ from functools import lru_cache, partial
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
-from p2pledger.custodian.ingest.label_settings import SETTINGS, LabelSettings
+from p2pledger.custodian.ingest.label_settings import DEFAULTS, SETTINGS, LabelSettings
 from p2pledger.fhir.attachments import FileLinks
 from p2pledger.fhir.code_tables import (
     UNCLASSIFIED,
@@ -52,6 +52,7 @@ from p2pledger.primitives.text import text_of
 
 _PROGRAM, _INSIDE = "ask", "labels/"
 PROGRAM_FILE, _SETTINGS_FILE = _INSIDE + _PROGRAM, _INSIDE + SETTINGS
+_BESIDE = (UNCLASSIFIED, DEFAULTS)
 _BYTES_MAX = 64 * 1024 * 1024
 _LARGE_BYTES, _DERIVED_KEPT = 1024 * 1024, 6
 
@@ -75,10 +76,11 @@ def spread(
     identified: Callable[[], Iterable[EarlierRecord]] = nothing,
     *,
     is_wide: bool,
+    is_narrow: bool = False,
 ) -> list[set[Label]]:
     """Return each record's labels, including those that it inherits. The other arguments are as for `inherited`."""
     links, own, direct = [one.links for one in facts], [one.own for one in facts], [one.direct for one in facts]
-    labels = inherited(links, own, earlier, identified, direct=direct, is_wide=is_wide)
+    labels = inherited(links, own, earlier, identified, direct=direct, is_wide=is_wide, is_narrow=is_narrow)
     for index in _unclaimed_files(facts):
         labels[index].add("R")
     return labels
@@ -133,6 +135,10 @@ class LabellingPolicy:
     unclassified_percent_max: float = LabelSettings().unclassified_percent_max
     waiting_tags: tuple[tuple[str, str], ...] = ()
     """The security labels that have been listed with a `?`."""
+    is_narrow: bool = False
+    """Whether the narrow rule of inheritance applies."""
+    stated_inheritance: str | None = None
+    """The rule that `settings.toml` names, as opposed to a default."""
 
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
@@ -145,16 +151,20 @@ class LabellingPolicy:
     @staticmethod
     def of_files(contents: Mapping[str, bytes], folder: Path) -> "LabellingPolicy":
         """Like `of_folder`, for the content of its files by their `label_names`."""
-        names = sorted(contents.keys() - {PROGRAM_FILE, _SETTINGS_FILE}, key=_precedence)
+        names = sorted(contents.keys() - {PROGRAM_FILE, _SETTINGS_FILE, DEFAULTS}, key=_precedence)
         tables = [_table(label_path(folder, name), contents[name]) for name in names]
         program = folder / _PROGRAM if PROGRAM_FILE in contents else None
         if program is not None and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
         settings = LabelSettings.parse(contents.get(_SETTINGS_FILE, b""), folder / SETTINGS)
+        defaults = LabelSettings.parse(contents.get(DEFAULTS, b""), label_path(folder, DEFAULTS))
+        inheritance = settings.inheritance or defaults.inheritance
         return LabellingPolicy(
             (*(table for table in tables if not table.is_empty), DEFAULT_CODES),  # Not those with only `?` rows.
             program,
-            is_wide=settings.inheritance == "wide",
+            is_wide=inheritance == "wide",
+            is_narrow=inheritance == "narrow",
+            stated_inheritance=settings.inheritance,
             restricts_unexamined=settings.unexamined_files == "restricted",
             unclassified_percent_max=settings.unclassified_percent_max,
             waiting_tags=tuple(tag for table in tables for tag in table.waiting_tags),
@@ -164,6 +174,7 @@ class LabellingPolicy:
     def names(self) -> tuple[str, ...]:
         """The names under which a manifest records the tables and the program that labelled it."""
         tables = (*(table.name for table in self.tables), *(["wide-inheritance"] if self.is_wide else []))
+        tables += ("narrow-inheritance",) if self.is_narrow else ()
         tables += ("unexamined-files-restricted",) if self.restricts_unexamined else ()
         if self.program is None:
             return tables
@@ -180,7 +191,9 @@ class LabellingPolicy:
         Raises InvalidInput as `ask` does.
         """
         facts = self.facts(items)
-        return LabellingResult.of(facts, spread(facts, earlier, identified, is_wide=self.is_wide))
+        return LabellingResult.of(
+            facts, spread(facts, earlier, identified, is_wide=self.is_wide, is_narrow=self.is_narrow)
+        )
 
     def facts(self, items: Sequence[ExtractedResource]) -> list[RecordFacts]:
         """Judge each record by itself. Raises InvalidInput as `ask` does."""
@@ -263,12 +276,12 @@ def _line(item: ExtractedResource) -> bytes:
 def label_names(folder: Path) -> list[str]:
     """Return the names of the files that make up a folder's policy, such as `labels/own.csv`."""
     inside = [path.name for path in folder.iterdir() if not path.name.startswith(".")] if folder.is_dir() else []
-    return [*(_INSIDE + name for name in sorted(inside)), *[UNCLASSIFIED] * folder.with_name(UNCLASSIFIED).exists()]
+    return [*(_INSIDE + name for name in sorted(inside)), *(x for x in _BESIDE if folder.with_name(x).exists())]
 
 
 def label_path(folder: Path, name: str) -> Path:
     """Return the path for one of the `label_names`."""
-    return folder.with_name(name) if name == UNCLASSIFIED else folder / name.removeprefix(_INSIDE)
+    return folder.with_name(name) if name in _BESIDE else folder / name.removeprefix(_INSIDE)
 
 
 def _not_a_table(path: Path) -> InvalidInput:

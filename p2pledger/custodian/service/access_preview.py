@@ -43,11 +43,27 @@ class AccessPreview:
 
     async def allowed(self, chart: ChartIndex, cards: Sequence[ConsentCard]) -> list[RecordGroup]:
         """Return the groups of a chart's records that the reader would be allowed to read. Raise Unavailable."""
+        if self.safeguards.apply:
+            chart = await trio.to_thread.run_sync(self._with_related, chart)
+        return await self._search(chart, cards)
+
+    async def in_doubt(
+        self, chart: ChartIndex, cards: Sequence[ConsentCard], unknown: tuple[bytes, bytes]
+    ) -> set[RecordRef]:
+        """Return the records that are denied only in doubt, given the handles of the unknown author and visit."""
+        chart = await trio.to_thread.run_sync(self._with_related, chart)
+        cleared = await trio.to_thread.run_sync(chart.without_doubt, *unknown)
+        unclear = [place for place, one in enumerate(chart.entries) if one != cleared.entries[place]]
+
+        async def allowed(index: ChartIndex) -> set[RecordRef]:
+            return {ref for group in await self._search(index, cards) for ref in index.at(group.places).refs}
+
+        return await allowed(cleared.at(unclear)) - await allowed(chart.at(unclear)) if unclear else set()
+
+    async def _search(self, chart: ChartIndex, cards: Sequence[ConsentCard]) -> list[RecordGroup]:
         by_name = self.judge.names_records
         if by_name:
             self._first_versions.update(await trio.to_thread.run_sync(_first_versions, self.manifests))
-        if self.safeguards.apply:
-            chart = await trio.to_thread.run_sync(self._with_related, chart)
         search = RequestSearch(chart, self.terms.purpose, variants(cards, by_name=by_name))
         return await search.run_remotely(partial(self._are_allowed, chart))
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import NamedTuple, TypeAlias
 
 import trio
@@ -17,6 +17,7 @@ from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.record_safeguards import RecordSafeguards
+from p2pledger.fhir.origins import UNKNOWN
 from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import Consent
@@ -33,7 +34,7 @@ from p2pledger.primitives.errors import Code, P2PLedgerError
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.essentials import essentials_id
-from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.manifest import Manifest, ManifestEntry, encounter_name
 from p2pledger.records.request_search import RecordGroup, RequestTerms, RequestVariant, unsigned_request
 from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
@@ -43,8 +44,10 @@ from p2pledger.vault.custodian_wire import (
     AllowedRecord,
     AllowedReply,
     ChangedReply,
+    DoubtsReply,
     ListAllowed,
     ListChanged,
+    ListDoubts,
     ListVersions,
     PageReply,
     SummaryPageReply,
@@ -60,7 +63,7 @@ COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
 _CONCURRENT_LOOKUPS = 64
 _LISTED_MAX = 400_000
-_Listing: TypeAlias = ListAllowed | ListPage | ListVersions
+_Listing: TypeAlias = ListAllowed | ListPage | ListVersions | ListDoubts
 _HALF = 16
 """The length of each of the two hashes in a stamp."""
 
@@ -133,6 +136,25 @@ class ChartLists:
         stamp, known = self._listed.get((reader, colleague, request), (b"", {}))
         reply = await self.changed(reader, ListChanged(request, stamp), colleague)
         return known if reply.allowed is None else _by_ref(reply.allowed)
+
+    async def doubts(self, reader: AccountKey, request: ListDoubts) -> DoubtsReply:
+        """Return what the reader lacks although the patient has not named it. Raises Unavailable or StoreError."""
+        judge = await self._judge(reader, request.pid)
+        merged = [await self._judge(reader, other.pid) for _, other in judge.held.merged]
+        is_closed = any(one.is_closed_by_merge(request.purpose) for one in (judge, *merged))
+        if self._custodian is None or not any(
+            x.part.encounters or x.part.authors or x.part.records for x in judge.denials_for(request.purpose)
+        ):
+            return DoubtsReply((), is_closed)
+        handle = partial(self._custodian.handle, request.pid)
+        async with self._listing:
+            chart, manifests = await self._chart(request.pid)
+            preview, cards = await self._preview(judge, request, manifests), await self._cards.of(request.pid)
+            refs = await preview.in_doubt(
+                chart, cards, (handle("author", UNKNOWN), handle("encounter", encounter_name(UNKNOWN)))
+            )
+        types = {entry.resource_type for one in manifests for entry in one.entries if one.ref(entry.index) in refs}
+        return DoubtsReply(tuple(sorted(types)), is_closed)
 
     async def _judge(self, reader: AccountKey, pid: bytes, colleague: AccountKey | None = None) -> ReaderJudge:
         return await ReaderJudge.of(self._ledger(), self._cards, pid, reader, colleague)

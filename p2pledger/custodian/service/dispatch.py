@@ -88,6 +88,7 @@ from p2pledger.vault.custodian_wire import (
     ListCards,
     ListChanged,
     ListCosigned,
+    ListDoubts,
     ListIdentifiers,
     ListProposed,
     ListSlips,
@@ -232,6 +233,8 @@ class CustodianDispatcher:
             return await self._rights.answer(caller.key, request)
         if isinstance(request, WitnessRequest):
             return await self._proxy_changes.answer(request)
+        if isinstance(request, ListDoubts):
+            return await self._lists.doubts(caller.key, request)
         if isinstance(request, FindSharedIds):
             return await self.record_ids.answer(caller.key, request, is_partner=caller.gateway not in self._own)
         if isinstance(request, SearchRequest):

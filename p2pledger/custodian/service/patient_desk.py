@@ -4,7 +4,7 @@ Unlike enrolment, these wait for the chain, because somebody at the desk needs t
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import get_args
 
@@ -24,6 +24,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentGrant
 from p2pledger.health.consent.denials import Denial, denials_of
 from p2pledger.health.consent.evaluator import serves
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.proxies import DeceasedMark
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.claims import ClaimOffer
@@ -32,6 +33,7 @@ from p2pledger.health.enrolment.paper import PaperConsent, PaperWithdraw
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import RevokeReason
+from p2pledger.judge.merged_charts import closing_denials
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
@@ -160,6 +162,14 @@ class PatientDesk:
         return [offer_claim(self.custodian, one, expires_ms, clerk) for one in unclaimed]
 
     # Merges
+
+    async def would_close_a_chart(self, pid: bytes, other: bytes) -> bool:
+        """Return whether a merge would extend the restriction of a part of one chart to the whole of the other."""
+        now_ms, held = self.ledger.time.now_ms(), list[PatientConsents]()
+        for identity in (pid, other):
+            with suppress(Unavailable):  # The merge must still be recorded, and it reports the outage itself.
+                held += (await patient_consents(self.ledger, identity)).identities
+        return any(denial.holds_at(now_ms) for one in held for denial in closing_denials(one))
 
     async def merge(self, pid: bytes, other: bytes) -> None:
         """Merge two identities. Under protocol version 2, the chain is told after the upgrade."""

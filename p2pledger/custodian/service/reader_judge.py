@@ -25,6 +25,7 @@ from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health.identity import directory
 from p2pledger.health.queries import custodian_of
 from p2pledger.health_wire.dry_run_api import (
@@ -36,6 +37,7 @@ from p2pledger.health_wire.dry_run_api import (
     PolicyCheck,
 )
 from p2pledger.judge.chain_judge import CopiedChain
+from p2pledger.judge.merged_charts import is_closed_by_merge
 from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.readers import Applicant, reader_with_key
 from p2pledger.primitives.errors import Code, Unavailable
@@ -116,6 +118,11 @@ class ReaderJudge:
         """Return the denials that are in force for this reader and purpose."""
         reader = self.who.reader
         return [] if reader is None else self.patient.rule.denials_for(reader, purpose, self.patient.setting.time_ms)
+
+    def is_closed_by_merge(self, purpose: Purpose) -> bool:
+        """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
+        reader, patient = self.who.reader, self.patient
+        return reader is not None and is_closed_by_merge(ReachQuery(patient.rule, reader, purpose, patient.setting))
 
     def is_restricted_here(self, request: AccessRequest) -> bool:
         """Return whether the chain's consents allow a request that the hospital denies."""

@@ -87,6 +87,7 @@ _TABLE = (
     (ListPage | ListSummaryPage | wire.ListCosigned | FindCosigners | FindChart, OWN | PARTNER, ANSWERED),
     (FilterRecords, OWN | PARTNER | PATIENT, ANSWERED),
     (FetchWithKeys | AskOwnKeys, OWN, ANSWERED),
+    (wire.ListDoubts, OWN | PARTNER | PATIENT, ANSWERED),
     (ListPriorities, OWN | PATIENT, ANSWERED),
     (wire.FindSharedIds, OWN | PARTNER, FAILS),
     (wire.TakeIn | wire.TakeFilePart | wire.ReviseRecord | wire.NameHandles | wire.ShowAccess, OWN, FAILS),

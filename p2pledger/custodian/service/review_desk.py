@@ -53,6 +53,11 @@ class ReviewDesk:
         found = await self.desk.registry.read(lambda patients: [_described(patients, one) for one in reviews])
         return sorted(filter(None, found), key=lambda one: (not one.shares_restrictions, one.records[0].person.name))
 
+    async def would_close_a_chart(self, pid: bytes, other: bytes) -> bool:
+        """Return whether merging two records on the list would close one of the charts."""
+        await self.desk.registry.read(lambda patients: _require_open(patients, pid, other))
+        return await self.desk.would_close_a_chart(pid, other)
+
     async def confirm(self, pid: bytes, other: bytes) -> None:
         """Merge two records that are on the list."""
         await self.desk.registry.read(lambda patients: _require_open(patients, pid, other))

@@ -32,7 +32,7 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.requests import NOBODY
-from p2pledger.gateway.upstream.notices import WITHHELD
+from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, WITHHELD
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
@@ -106,6 +106,13 @@ class Authoriser:
         rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
         return await PatientChart.for_lease(self.directory, pid, kind, rules)
 
+    async def merge_warnings(self, query: RecordQuery, requester: Requester | None, others: Sequence[str]) -> list[str]:
+        """Return a warning if one of a patient's other charts is closed because she has restricted a part of one."""
+        if requester is None:
+            return []
+        charts = [await self.chart(query, requester, one, "Patient") for one in others if query.is_about(one)]
+        return [CLOSED_BY_MERGE] * any(one is not None and one.rules.is_closed_by_merge(requester) for one in charts)
+
     def shared_lookups(self, query: RecordQuery, requester: Requester, patient: str) -> SharedLookups | None:
         """Return the label lookups that a search may share. Only a request that may use a lease has any."""
         visit = self._visit(query, requester, patient) if query.may_share_lookups else None
@@ -159,7 +166,7 @@ class Authoriser:
         pid, rules, handles = lease.request.pid, lease.last_chart, self.directory.handles
         if not handles.has(pid) or not is_plain(rules.all_scopes):
             return None
-        allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.scopes, lookup.own))
+        allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.scopes, lookup.least))
         return None if allowed.isdisjoint(decidable(rules, visit.requester, lookup.items)) else pid
 
     async def _screen(self, requester: Requester, patient: str, lookup: LabelLookup) -> bytes:
@@ -169,7 +176,7 @@ class Authoriser:
         if pid is None or not places:
             await self.directory.index_dummy_record(lookup.items[0].resource_type)
             await self._wait_and_refuse()
-        own = lookup.own
+        own = lookup.least
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels, lookup)
         rules = await rules.with_policies(requester, index)

@@ -24,6 +24,12 @@ _BREAKABLE = Fault(
     "No consent allows this. In an emergency ask again with Purpose-Of-Use: BTG and Break-Glass-Reason.",
     purpose="ETREAT",
 )
+_BY_MERGE = (
+    "This chart is merged with one in which the patient has restricted a part, which closes it. She can reopen it."
+)
+_AFTER_MERGE = {
+    one: Fault(one.status, one.issue, f"{_BY_MERGE} {one.text}", purpose=one.purpose) for one in (DENIED, _BREAKABLE)
+}
 _NO_REASON = Fault(400, "invalid", "Say why in the header Break-Glass-Reason, in at most 1,000 characters.")
 _NO_FACTOR = Fault(
     401,
@@ -51,9 +57,14 @@ def refusal(query: RecordQuery, member: Practitioner | None) -> RequestError:
     return RequestError(_BREAKABLE if may_break else DENIED)
 
 
+def refusal_by_merge(query: RecordQuery, member: Practitioner) -> RequestError:
+    """Return the same error for a chart that a merge has closed, with that reason."""
+    return RequestError(_AFTER_MERGE[refusal(query, member).fault])
+
+
 def is_refusal(fault: Fault) -> bool:
     """Return whether a fault means that no consent allows the access, or that the patient is unknown."""
-    return fault in (DENIED, _BREAKABLE)
+    return fault in (DENIED, _BREAKABLE, *_AFTER_MERGE.values())
 
 
 def has_fresh_factor(person: Bearer, now_ms: int) -> bool:

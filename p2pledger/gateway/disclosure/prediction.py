@@ -14,7 +14,7 @@ from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.upstream.notices import IN_DOUBT
+from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
@@ -30,6 +30,7 @@ class Prediction(Value, frozen=True, eq=False):
     index: ChartIndex
     """An entry for each of the records, or for the ordinary record if there are none."""
     items: Sequence[ExtractedResource] = ()
+    """The records in the form that may be shown, which for a stay can be a reduced one."""
     labels: Sequence[_Labels] = ()
     hidden: Sequence[tuple[ExtractedResource, _Labels]] = ()
     """The other records, with the labels that are known of them."""
@@ -87,15 +88,21 @@ class PatientChart(Value, frozen=True):
         """Complete the labels of a lookup's records, and return those that the chain should allow, in their order."""
         places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
-        index = await self._index(items, deciding_consents(self.rules, requester), labels, lookup)
-        rules = await self.rules.with_policies(requester, index)
-        allowed = rules.predict(requester, index)
+        index, rules, allowed = await self._judged(requester, items, labels, lookup)
+        if reduced := {
+            at: lookup.reduced[x] for at, x in enumerate(places) if x in lookup.reduced and at not in allowed
+        }:
+            labels = [reduced[at][1] if at in reduced else own for at, own in enumerate(labels)]
+            index, rules, allowed = await self._judged(requester, items, labels, lookup)  # With all of their links.
+            items = [reduced[at][0] if at in reduced else item for at, item in enumerate(items)]
         unresolved = [places[at] for at, own in enumerate(labels) if UNRESOLVED in own and at not in allowed]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
         is_incomplete = lookup.warnings and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
         is_incomplete = is_incomplete or lookup.may_lack_permitted
         is_in_doubt = self._hides_in_doubt(requester, index.at(at for at in range(len(items)) if at not in allowed))
         warnings = (*(lookup.warnings if is_incomplete or is_in_doubt else ()), *[IN_DOUBT] * is_in_doubt)
+        hides_ordinary = any(own == ("N",) for at, own in enumerate(labels) if at not in allowed)
+        warnings += (CLOSED_BY_MERGE,) * (hides_ordinary and self.rules.is_closed_by_merge(requester))
         hidden = list[tuple[ExtractedResource, _Labels]]()
         if len(allowed) < len(lookup.items):
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
@@ -108,6 +115,13 @@ class PatientChart(Value, frozen=True):
         return Prediction(
             replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings, lookup
         )
+
+    async def _judged(
+        self, requester: Requester, items: Sequence[ExtractedResource], labels: Sequence[_Labels], lookup: LabelLookup
+    ) -> tuple[ChartIndex, Chart, frozenset[int]]:
+        index = await self._index(items, deciding_consents(self.rules, requester), labels, lookup)
+        rules = await self.rules.with_policies(requester, index)
+        return index, rules, rules.predict(requester, index)
 
     def _hides_in_doubt(self, requester: Requester, hidden: ChartIndex) -> bool:
         """Return whether any of these records is hidden only because its visit or author is unclear."""
@@ -131,7 +145,7 @@ class PatientChart(Value, frozen=True):
 
         Nothing is looked up for the others, so the time that an answer takes does not reveal them.
         """
-        sensitive = [place for place, labels in enumerate(lookup.own) if labels != ("N",)]
+        sensitive = [place for place, labels in enumerate(lookup.least) if labels != ("N",)]
         hidden = set(sensitive) - await self._allowed_by_own_labels(requester, lookup, sensitive)
         return [place for place in decidable(self.rules, requester, lookup.items) if place not in hidden]
 
@@ -141,7 +155,7 @@ class PatientChart(Value, frozen=True):
         """Return the positions, out of these, whose records would be allowed if they inherited no label."""
         if self.is_plain and not places:
             return set()
-        own = lookup.own
+        own = lookup.least
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self._index(items, self.rules.scopes, labels, lookup)
         index = index if self.is_plain else self.directory.handles.without_doubt(index)

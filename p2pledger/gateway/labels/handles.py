@@ -196,7 +196,8 @@ class CompartmentHandles:
 
 @lru_cache(maxsize=256)
 def _ordinary(resource_type: str) -> ExtractedResource:
-    return ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
+    """Return a record that no consent names. An Encounter without an id would count as an unknown visit."""
+    return ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type, "id": "(none)"})
 
 
 def is_plain(consents: Sequence[Consent]) -> bool:

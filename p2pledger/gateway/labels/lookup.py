@@ -23,7 +23,16 @@ import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.code_tables import CodeTable, Labels, tag_labels
-from p2pledger.fhir.inheritance import Link, RecordLinks, Step, inherited, links, steps_from_referrer, steps_from_target
+from p2pledger.fhir.inheritance import (
+    LabelGraph,
+    Link,
+    RecordLinks,
+    Step,
+    links,
+    may_be_reason,
+    steps_from_referrer,
+    steps_from_target,
+)
 from p2pledger.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.belonging import BelongingLookup, Surroundings
@@ -31,8 +40,10 @@ from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import REFERRERS, categories_of, types_of
 from p2pledger.gateway.labels.sharing import SHARED_S_MAX, SharedLookups
+from p2pledger.gateway.labels.stays import reduce_stay
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.stay_searches import is_still_found
 from p2pledger.http.errors import Fault
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
@@ -182,11 +193,19 @@ class LabelLookup:
         self._labeller, self._policy, self._fetcher = labeller, labeller.policy, fetcher
         self._answer: list[_Record] = []
         self._has_new_records = False
+        self.reduced: dict[int, tuple[ExtractedResource, tuple[str, ...]]] = {}
+        """After `complete`: by position, the stays that have a less sensitive form, each with that form's labels."""
 
     @property
     def own(self) -> list[tuple[str, ...]]:
         """The labels that each item has by its own content. It may inherit more."""
         return [by_reason(record.own) if record.own else ("N",) for record in self._answer]
+
+    @property
+    def least(self) -> list[tuple[str, ...]]:
+        """The labels that each item has in any form in which it could be shown."""
+        found = (x.direct if self._policy.is_narrow and x.related.is_stay else x.own for x in self._answer)
+        return [by_reason(labels) if labels else ("N",) for labels in found]
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -218,9 +237,41 @@ class LabelLookup:
             waiting = waiting or _with_other_identifiers([*records])
         if self.has_failed:
             _log.warning("labels_not_resolved")
-        spread = partial(_labels, [*records], is_wide=self._policy.is_wide)
+        spread = partial(self._labels, [*records])
         labels = spread() if len(records) <= _QUICK_RECORDS else await trio.to_thread.run_sync(spread)
         return [labels[record.key] for record in answer]
+
+    def _labels(self, records: Sequence[_Record]) -> Mapping[Key, tuple[str, ...]]:
+        """Return the labels by type and id, and note the reduced stays.
+
+        UNRESOLVED is inherited like a label, and all versions of a record share both.
+        """
+        if not any(record.own or record.doubt or record.key[0] == "Binary" for record in records):
+            return {record.key: ("N",) for record in records}  # There is nothing to inherit.
+        graph = LabelGraph([x.related for x in records], is_wide=self._policy.is_wide, is_narrow=self._policy.is_narrow)
+        spread = graph.spread([record.own for record in records], [record.direct for record in records])
+        doubts = graph.spread(
+            [{"R"} if record.doubt else set() for record in records],
+            [{"R"} if record.doubt is Step.DIRECT else set() for record in records],
+        )
+        found, least, unresolved = defaultdict[Key, set[Label]](set), defaultdict[Key, set[Label]](set), set[Key]()
+        for at, (record, own, doubt) in enumerate(zip(records, spread.labels, doubts.labels, strict=True)):
+            found[record.key] |= own | doubt
+            least[record.key] |= spread.reduced.get(at, own)
+            if doubt:
+                unresolved.add(record.key)
+
+        def is_telling(allowed: set[Label], part: ExtractedResource) -> bool:
+            targets = (records[at].key for one in RecordLinks.of(part).references for at in graph.resolve(*one))
+            named = (found[key] for key in targets if may_be_reason(key[0]))
+            return not self._policy.own_labels(part, None)[0].union(*named) <= allowed
+
+        for place, one in enumerate(self._answer):
+            if one.needed and one.key not in unresolved and (labels := least[one.key]) != found[one.key]:
+                stay = reduce_stay(one.item, partial(is_telling, labels))
+                if not is_telling(labels, stay) and is_still_found(stay):
+                    self.reduced[place] = stay, by_reason(labels)
+        return {key: (*by_reason(own), *([UNRESOLVED] if key in unresolved else [])) for key, own in found.items()}
 
     async def _follow(self, heirs: Sequence[_Record], current: dict[Key, _Record]) -> list[_Record]:
         """Add what these records inherit from to `current`, and return the records that must be followed in turn."""
@@ -313,24 +364,3 @@ def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
             record.links = [*(replace(one, also=None) for one in record.links), *others]
             changed.append(record)
     return changed
-
-
-def _labels(records: Sequence[_Record], *, is_wide: bool) -> Mapping[Key, tuple[str, ...]]:
-    """Return the labels by type and id.
-
-    UNRESOLVED is inherited like a label, and all versions of a record share both.
-    """
-    if not any(record.own or record.doubt or record.key[0] == "Binary" for record in records):
-        return {record.key: ("N",) for record in records}  # There is nothing to inherit.
-    spread = partial(inherited, [record.related for record in records], is_wide=is_wide)
-    labels = spread([record.own for record in records], direct=[record.direct for record in records])
-    doubts = spread(
-        [{"R"} if record.doubt else set() for record in records],
-        direct=[{"R"} if record.doubt is Step.DIRECT else set() for record in records],
-    )
-    found, unresolved = defaultdict[Key, set[Label]](set), set[Key]()
-    for record, own, doubt in zip(records, labels, doubts, strict=True):
-        found[record.key] |= own | doubt
-        if doubt:
-            unresolved.add(record.key)
-    return {key: (*by_reason(own), *([UNRESOLVED] if key in unresolved else [])) for key, own in found.items()}

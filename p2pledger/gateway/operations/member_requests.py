@@ -4,7 +4,7 @@ Such a reader sees what a consent or the chain's default policy allows, once our
 An offer depends on no record that the reader may not see.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import urlencode
@@ -38,7 +38,7 @@ from p2pledger.gateway.upstream.charts import ChartRecord, patient_records
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileSearch
-from p2pledger.gateway.upstream.notices import IN_DOUBT, failures_among
+from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failures_among
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -247,6 +247,7 @@ class MemberRequests:
         offered = [
             one for one in results.records if name_hash(search.pid, one.key) in listed or _hash(one.item) in allowed
         ]
+        offered = await self._as_offered(offered, allowed, requester)
         if {_hash(one.item) for one in _part(ask).of(offered, str)} != allowed:
             return None
         grant = Grant(Basis.DECISION, search.pid, requester.purpose, tuple(one.access_id for one in accepted))
@@ -264,13 +265,25 @@ class MemberRequests:
         query = self._query(search, requester)
         page = (await gate.select(query, offered, _part(ask), open_page)).with_warnings(results.warnings)
         warnings = [_DUPLICATE] if await self.directory.merged(results.patient) else []
-        warnings += [IN_DOUBT] * (name_hash(search.pid, IN_DOUBT) in listed)
+        warnings += (one for one in (IN_DOUBT, CLOSED_BY_MERGE) if name_hash(search.pid, one) in listed)
         try:
             directory = [] if results.ranking is None else await self._directory(query, page)
         except RequestError:
             directory, warnings = [], [*warnings, _NO_DIRECTORY]
         released = await gate.release(query, LogEntry("search-type", query.trail.request), page, directory)
         return Disclosure(released, reader_keys.pop(), _listing(ask, page, results.ranking), warnings)
+
+    async def _as_offered(
+        self, records: list[ChartRecord], hashes: Collection[bytes], requester: Requester
+    ) -> list[ChartRecord]:
+        """Return the records, with the reduced form of each stay that was offered in that form."""
+        stays = [one.item for one in records if one.item.resource_type == "Encounter" and _hash(one.item) not in hashes]
+        if not stays or not self.labeller.policy.is_narrow:
+            return records
+        lookup = await self.labeller.begin(records[0].patient, stays, requester.purpose)
+        await lookup.complete(range(len(stays)))
+        reduced = {name_of(stay): stay for stay, _ in lookup.reduced.values() if _hash(stay) in hashes}
+        return [replace(one, item=reduced.get(one.key, one.item)) for one in records]
 
     async def _allowed_request(self, search: AskRecords, part: OfferedPart) -> AccessRequest | None:
         """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""

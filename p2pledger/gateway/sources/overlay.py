@@ -16,6 +16,7 @@ from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
+from p2pledger.gateway.disclosure.break_glass import refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import Prediction
@@ -253,6 +254,7 @@ class OverlayReader:
         """
         requester, warnings = await self.authoriser.requester(query), list[str]()
         others = await self.authoriser.merged(query, requester, patient)
+        warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
         if fetched is not None or tuple(resource_types) == ("Patient",):
             others = ()
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
@@ -351,6 +353,8 @@ class OverlayReader:
                 shared = self.authoriser.shared_lookups(query, requester, patient)
                 return await self.authoriser.predict(chart, requester, patient, await find(patient), shared)
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
+        if query.only_reads and chart.rules.is_closed_by_merge(requester):
+            raise refusal_by_merge(query, await self.authoriser.directory.member(query.caller))
         await self.authoriser.refuse_chart(query)
 
     async def _refuse_unknown(self, query: RecordQuery) -> NoReturn:

@@ -22,6 +22,7 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.export_terms import OUTCOMES
+from p2pledger.gateway.labels.stays import as_stored
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import search_range
@@ -250,7 +251,7 @@ class OverlayExport:
         if is_directory:
             targets = {"/".join(one) for item in shown.items for one in referred_to(item, self._upstream.base)}
             return [name_of(item) in targets for item in exported]
-        allowed = set(map(name_of, shown.items))
+        allowed = {name_of(one) for one in shown.items if as_stored(one) is one}  # The file cannot be reduced now.
         return [name in allowed for name in names]
 
     async def _still_public(self, items: Sequence[ExtractedResource]) -> list[bool]:

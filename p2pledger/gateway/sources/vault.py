@@ -69,6 +69,8 @@ from p2pledger.gateway.sources.vault_sessions import (
     served_part,
     version_id,
 )
+from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
+from p2pledger.health.consent import proxies
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
@@ -450,7 +452,24 @@ class VaultReader:
             warnings.append(_PARTLY_OPEN)
         if query.caller.patient is not None and await self._merged(requester, patient):
             warnings.append(MERGED_NOT_COVERED)
-        return readable, warnings
+        return readable, [*warnings, *await self._doubts(requester, readable, resource_types)]
+
+    async def _doubts(self, requester: Requester, readable: Sequence[Readable], types: Sequence[str]) -> list[str]:
+        """Return the warnings for what these records' custodians withhold in doubt, or because of a merge."""
+        warnings = list[str]()
+        for vault in (one for one in self.vaults if not one.may_be_from_replica):
+            pid = next((one.ticket.pid for one in readable if one.custodian is vault.custodian), None)
+            if pid is None or requester.purpose in ("BTG", *proxies.READING):
+                continue
+            try:
+                with trio.fail_after(vault.timeout_s):
+                    doubts = await self.sessions.doubts(requester, vault.custodian, pid)
+            except (Unavailable, PeerFault, Rejected, trio.TooSlowError):
+                warnings.append(f"{vault.name} could not say whether records are missing.")
+            else:
+                warnings += [IN_DOUBT] * any(one in types for one in doubts.in_doubt)
+                warnings += [CLOSED_BY_MERGE] * doubts.is_closed_by_merge
+        return warnings
 
     async def _merged(
         self, requester: Requester, patient: str, pids: Sequence[bytes] = ()

@@ -39,7 +39,7 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.custodian_wire import AllowedRecord
+from p2pledger.vault.custodian_wire import AllowedRecord, DoubtsReply
 from p2pledger.vault.search_wire import FetchWithKeys
 
 _SESSIONS_MAX = 1_024
@@ -114,6 +114,8 @@ class _Session:
     """The custodian's hash of everything that the list of records depends on. It changes when the list may have."""
     merged: Sequence[bytes] = ()
     """The identities that the chain has merged with this one."""
+    doubts: DoubtsReply | None = None
+    """What the list lacks in doubt or because of a merge. None if the custodian has yet to be asked."""
     lock: trio.Lock = field(default_factory=trio.Lock)
     checks_begun: int = 0
     last_check: int = 0
@@ -151,6 +153,17 @@ class VaultSessions:
         session = self._sessions.get(_key(requester, custodian, pid))
         return () if session is None else session.merged
 
+    async def doubts(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> DoubtsReply:
+        """Return what the last list from `records` lacks, as far as the custodian's release can tell."""
+        session = self._sessions.get(_key(requester, custodian, pid)) or _Session(custodian, "")
+        if session.doubts is not None:
+            return session.doubts
+        async with session.lock:
+            session.doubts = (
+                session.doubts or await custodian.doubts(requester.keys, pid, requester.purpose) or DoubtsReply()
+            )
+            return session.doubts
+
     async def _check(self, requester: Requester, session: _Session, pid: bytes, now_ms: int) -> None:
         """Keep the session's accesses if they are valid and cover exactly what is allowed, or else request new ones."""
         is_valid = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
@@ -169,6 +182,9 @@ class VaultSessions:
             session.records = await self._request_access(requester, pid, custodian, parts, listing)
             session.until_ms = requester.not_after_ms if session.records else 0
         session.stamp, session.merged = listing.stamp, listing.merged
+        # Only a request that declares its visits and authors gets past a restriction of some.
+        is_restricted = any(one.declared or needed(one.card, one.index) for one in listed)
+        session.doubts = None if is_restricted or listing.merged else DoubtsReply()
 
     async def _with_new_records(
         self, requester: Requester, session: _Session, pid: bytes, parts: Sequence[RequestableRecords]

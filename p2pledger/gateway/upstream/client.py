@@ -10,7 +10,7 @@ the gateway knows only one address for a record. Responses change it back (`urls
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
@@ -40,6 +40,7 @@ from p2pledger.gateway.upstream.notices import (
 )
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
 from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
+from p2pledger.gateway.upstream.stay_searches import refuse_by_absence, with_filters
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.gateway.urls import url_below
 from p2pledger.http.client import get_with_headers
@@ -203,6 +204,8 @@ class Upstream:
         default_factory=lambda: LRUCache(_EXAMINED_BYTES_MAX, lambda one: len(one.data))
     )
     """By id, the last version of each Binary that was examined, without its data (`downloads.py`)."""
+    reduces_stays: Callable[[], bool] = bool
+    """Says whether readers may get stays without their diagnoses."""
     _seen_categories: frozenset[str] = frozenset()
     _withheld_types: set[str] | None = None
     _logged_types: set[str] = field(default_factory=set)
@@ -271,6 +274,7 @@ class Upstream:
         Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
         """
         kind, given = path[0], dict(parameters)
+        self._check_search(kind, parameters)
         lacking = [pair for pair in parameters if not self.traits.can_search(kind, pair[0])]
         if not lacking or not self.traits.can_search(kind) or given.keys().isdisjoint({"patient", "_id"}):
             return await self._all_pages(path, parameters)
@@ -283,7 +287,12 @@ class Upstream:
             found = await self.read_each(kind, given["_id"].split(","))
         else:
             found = await self._all_pages(path, [pair for pair in parameters if pair not in lacking])
-        return structs.replace(found, items=own.results(found.items, lambda one: one.resource))
+        items = own.results(found.items, lambda one: one.resource)
+        return structs.replace(found, items=with_filters(kind, items, parameters))
+
+    def _check_search(self, resource_type: str, parameters: Sequence[tuple[str, str]]) -> None:
+        if resource_type == "Encounter" and self.reduces_stays():
+            refuse_by_absence(resource_type, parameters)
 
     async def read_each(self, resource_type: str, ids: Sequence[str]) -> UpstreamResult:
         """Return those of these records that exist, from a server that cannot search by id."""
@@ -360,6 +369,7 @@ class Upstream:
         If the server insists on a category and the search has none, the pages go through all known categories.
         """
         search, kind = UpstreamSearch(path, parameters), path[0]
+        self._check_search(kind, parameters)
         if self.traits.offset_limit and search.can_be_sorted:
             search = search.sorted()
         is_required = kind in self.traits.required_categories
@@ -436,7 +446,7 @@ class Upstream:
         total, time = page.end.head.get("total"), next(values_at(page.end.head, ["meta", "lastUpdated"]), None)
         return ResultPage(
             search,
-            page.items,
+            with_filters(search.path[0], page.items, search.parameters),
             len(data),
             tuple(dict.fromkeys((*search.warnings, *said))),
             self._next_url(url, page.end),

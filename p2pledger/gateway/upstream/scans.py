@@ -23,6 +23,7 @@ from p2pledger.gateway.upstream.client import (
     is_later_page_refused,
 )
 from p2pledger.gateway.upstream.searches import UpstreamSearch
+from p2pledger.gateway.upstream.stay_searches import with_filters
 from p2pledger.http.errors import RequestError
 from p2pledger.http.memory import require_room, separate_account
 from p2pledger.primitives.codec import Value
@@ -49,7 +50,7 @@ class Scan:
         self.sort: Parameters = [pair for pair in given if pair[0] == "_sort"]
         self.warnings = dict[str, None]()
         self._sent = [patient_filter(kind, patient), *(pair for pair in filters if pair not in lacking)]
-        self._own = LocalSearch.of(kind, lacking)
+        self._own, self._filters = LocalSearch.of(kind, lacking), filters
 
     async def first(self, sort: Parameters = (), size: int | None = None) -> ResultPage:
         """Return the first page in this order. `size` asks for smaller pages than usual."""
@@ -65,7 +66,7 @@ class Scan:
     def matches(self, page: ResultPage) -> list[ExtractedResource]:
         """Return a page's matches, and note its warnings."""
         self.warnings.update(dict.fromkeys(page.warnings))
-        return self._own.results(page.items, lambda one: one.resource)
+        return with_filters(self.kind, self._own.results(page.items, lambda one: one.resource), self._filters)
 
     async def select(self, choose: Choose, most: int | None = None) -> list[ExtractedResource]:
         """Read all pages, and hold only what `choose` keeps. Raises TooManyRecords if there are more than `most`."""

@@ -6,6 +6,7 @@ record alone: one without any label, of its own or inherited, has none to pass o
 
 from dataclasses import dataclass
 
+from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.config import DeleteSection
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -42,6 +43,8 @@ class DeleteRules:
         (patient,) = owners
         if self.settings.server_checks_references and not await sees_whole_chart(self.records, query, patient):
             raise RequestError(_PARTIAL_VIEW)
+        if authoriser.labeller.policy.is_narrow and RecordLinks.of(item).is_stay:
+            raise RequestError(_PROTECTS)  # It may pass a diagnosis on to its letters, which the caller must not learn.
         lookup = await authoriser.labeller.begin(patient, [item], requester.purpose)
         (labels,) = await lookup.complete([0])
         if lookup.warnings:

@@ -31,7 +31,7 @@ from p2pledger.store.settings import Location
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
-    *("staff.toml", "unclassified.csv", VAULT_DEFAULTS, AUTO_ERASE),
+    *("staff.toml", "unclassified.csv", "label-defaults.toml", VAULT_DEFAULTS, AUTO_ERASE),
     *("medicines.key", "sign_floor", "address-book", "lost-batches"),
     OWN_KEYS,
 )

@@ -56,6 +56,8 @@ class _Decision(_FromDevice, frozen=True, rename="camel"):
     is_same: bool
     document: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")] | None = None
     """The SHA-256 of the scanned form."""
+    warns_first: bool = False
+    """Whether a merge that would close a chart is only reported, so that the clerk can confirm it."""
 
 
 class _ProxyRequest(_FromDevice, frozen=True):
@@ -150,6 +152,8 @@ class PatientCalls:
         await self._require(_CLERKS, person, body)
         reviews, (pid, other) = self.desk.reviews(), map(bytes.fromhex, body.pids)
         if body.is_same:
+            if body.warns_first and await reviews.would_close_a_chart(pid, other):
+                return {"needsForm": False, "closesChart": True}
             await reviews.confirm(pid, other)
             return {"needsForm": False}
         try:

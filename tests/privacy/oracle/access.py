@@ -153,10 +153,19 @@ class Access(Labelling):
         }
 
     def may_know_of(self, caller: Caller, record: Record) -> Verdict:
-        """A warning may tell of a record that only some of its patients allow."""
+        """A warning may tell of a record that only some of its patients allow, or that is withheld in doubt."""
         verdict = self.may_see(caller, record)
+        if verdict is NO and self._without_closing(record).may_see(caller, record) is not NO:
+            return EITHER
         is_let_in = verdict is NO and record.members and self.is_let_in(caller)
         return min(EITHER, max(self.shares(caller, record).values())) if is_let_in else verdict
+
+    def _without_closing(self, record: Record) -> "Access":
+        """Return the rules without the exclusions that a merge widens to a record's whole chart."""
+        others, kinds = self.identities(record.chart)[1:], ("visit", "record", "author", "class")
+        closing = [x for x in self.state.consents if x.chart in others and x.excludes and x.excludes.kind in kinds]
+        consents = tuple(replace(one, excludes=None) if one in closing else one for one in self.state.consents)
+        return Access(replace(self.state, consents=consents)) if closing else self
 
     def referrers(self, record: Record) -> list[Record]:
         return [one for one in self.state.current.values() if record.name in one.targets()]

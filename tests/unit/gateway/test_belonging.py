@@ -1,11 +1,14 @@
 """The table in docs/consents.md of what is hidden with a visit or a record, on a FHIR server and in a vault."""
 
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import httpx2
 import pytest
 
+from p2pledger.custodian.service.access_preview import AccessPreview
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.errors import Code
@@ -158,3 +161,15 @@ async def test_what_is_withheld_in_doubt_is_said_to_be_missing(place: Place, exc
         answer = await place.get(search)
         assert shown(answer) == {"clear"} and IN_DOUBT in answer.text
     assert IN_DOUBT not in (await place.get("Encounter?patient=ann")).text
+
+
+async def test_a_vault_says_so_too_and_refuses_a_part_that_it_has_not_listed(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*VISITS, *OF_THE_REPORT, record("Flag/unclear", encounter={"display": "Ward 7"}))
+        lists = partial(place.ask, "GET", "Observation?patient=ann")
+        restrict(place, "Encounter/old")
+        assert IN_DOUBT in (await place.ask("GET", "Flag?patient=ann")).text
+        assert IN_DOUBT not in (await lists()).text
+        with patch.object(AccessPreview, "_with_related", lambda _, chart: chart):  # As a reader with an index file.
+            await place.take(record("Flag/new"))
+            assert (await lists()).status_code == 403

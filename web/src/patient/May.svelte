@@ -18,6 +18,7 @@
   import { type Person } from './person.svelte'
   import ProxyEntry from './ProxyEntry.svelte'
   import { loadStaffNames } from './readers'
+  import Reopen from './Reopen.svelte'
   import { consentOf, hasRestrictions, isOpen as isOpenAt, listedAs, restricts, withSecondHalf } from './restricting'
   import { carerName, recordOf, shortId, who } from './sentences'
 
@@ -94,7 +95,7 @@
   <a class="button" href="#proxy">{words.proxy.title}</a>
 </p>
 {#each person.patients.filter((one) => names.fetched[one.id] === null) as one (one.id)}<p class="note warning">{told.namesMissing(one.house.name)}</p>{/each}
-{#each person.patients as patient (patient.id)}<Overview {names} {patient} />{/each}
+{#each person.patients as patient (patient.id)}<Reopen {patient} /><Overview {names} {patient} />{/each}
 <h2>{consentWords.now.entries}</h2>
 <ul class="cards">
   {#each person.proxies as { patient, proxy } (patient.id + hex(proxy.person))}

@@ -10,7 +10,7 @@
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
   import { type PastVisit, VisitList, daysOf } from './visits'
-  import type { Essential } from './withheld'
+  import { type Essential, ESSENTIALS } from './withheld'
   import Withheld from './Withheld.svelte'
 
   const { names, patients, pick }: { names: ConsentNames; patients: readonly Patient[]; pick: (visits: PastVisit[]) => void } = $props()
@@ -74,8 +74,8 @@
   {#if loaded.hasMore || count < loaded.visits.length}<Form action={told.older} tone="plain" work={showOlder} />{/if}
   {#if loaded.hasGaps}<p class="note warning">{told.incomplete}</p>{/if}
   {#if picked.length}
-    <p class="note info">{told.effect}</p>
-    <Withheld patients={listable} warning={consentWords.essentials.ofVisit} {isWithheld} wallet={opened} />
+    <p class="note info">{told.effect} {consentWords.essentials.ofVisits}</p>
+    <Withheld patients={listable} warning={consentWords.essentials.ofVisit} {isWithheld} wallet={opened} sections={[...ESSENTIALS, 'problems']} />
   {/if}
   {#each listable.filter((patient) => patient.view.status?.merged.length && picked.some((one) => one.patient === patient)) as one (one.id)}
     <p class="note warning">{consentWords.restrict.merged(one.house.name)}</p>

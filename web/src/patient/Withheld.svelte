@@ -1,6 +1,7 @@
 <!-- Warns that a choice withholds allergies or medicines, and names them. Only her records can, so that needs her wallet. -->
 <script lang="ts">
   import { untrack } from 'svelte'
+  import type { Section } from '../clinical/sections'
   import { type Wallet } from '../core/keyring'
   import Trouble from '../parts/Trouble.svelte'
   import { consentWords } from './consent-words'
@@ -15,18 +16,20 @@
     isWithheld: (one: Essential) => boolean | undefined
     /** If the screen has opened her records already. */
     wallet?: Wallet
+    /** By default, those of allergies and medicines. */
+    sections?: readonly Section[]
   }
 
-  const { patients, warning, isWithheld, wallet }: Props = $props()
+  const { patients, warning, isWithheld, wallet, sections }: Props = $props()
   const told = consentWords.essentials
   let loaded = $state.raw<Essentials>()
   let error = $state.raw<unknown>()
   const listable = $derived(patients.filter(({ ledger, persona }) => ledger.hasVault(persona.organisation)))
-  const namesOf = (verdict: boolean | undefined) => new Set(loaded?.found.filter((one) => isWithheld(one) === verdict).map((one) => (one.isAllergy ? told.allergy : told.medicine)(one.title)))
+  const namesOf = (verdict: boolean | undefined) => new Set(loaded?.found.filter((one) => isWithheld(one) === verdict).map((one) => (one.isAllergy ? told.allergy : one.isDiagnosis ? told.diagnosis : told.medicine)(one.title)))
   const lists = $derived([{ lead: told.these, names: namesOf(true) }, { lead: told.perhaps, names: namesOf(undefined) }].filter((one) => one.names.size))
 
   async function load(opened: Wallet) {
-    loaded = await loadEssentials(listable, opened)
+    loaded = await loadEssentials(listable, opened, sections)
   }
 
   $effect(() => void (wallet && untrack(() => load(wallet).catch((failure) => (error = failure)))))

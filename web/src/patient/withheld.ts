@@ -1,4 +1,4 @@
-/** Which of a patient's allergies and current medicines a choice of hers would keep from those who treat her. */
+/** Which of a patient's allergies, current medicines and lasting diagnoses a choice of hers would keep from those who treat her. */
 
 import { entriesOf, idOf, resourceOf } from '../clinical/entries'
 import { type Json } from '../clinical/fhir'
@@ -10,28 +10,28 @@ import { type Patient } from './patient.svelte'
 import { onlineSources } from './sources'
 
 /** Only a record from a vault is `stored`, and says whether it is sensitive. `visit` is the id in its own reference. */
-export interface Essential { patient: Patient; title: string; isAllergy: boolean; stored?: ShelvedRecord; visit?: string }
+export interface Essential { patient: Patient; title: string; isAllergy: boolean; isDiagnosis?: boolean; stored?: ShelvedRecord; visit?: string }
 export interface Essentials { found: Essential[]; hasGaps: boolean }
 
-const SECTIONS: Section[] = ['allergies', 'medicines', 'drugs']
+export const ESSENTIALS: Section[] = ['allergies', 'medicines', 'drugs']
 
-async function loadFrom(patient: Patient, source: Source, onGap: () => void): Promise<Essential[]> {
+async function loadFrom(patient: Patient, source: Source, sections: readonly Section[], onGap: () => void): Promise<Essential[]> {
   const loaded = []
-  for await (const { section, records, hasMore, hasGaps } of source.load(SECTIONS.map((section) => ({ section, count: SELECTORS[section].first })))) {
+  for await (const { section, records, hasMore, hasGaps } of source.load(sections.map((section) => ({ section, count: SELECTORS[section].first })))) {
     loaded.push(...records.map((record) => ({ record, source, section, resource: resourceOf(record) })))
     if (hasMore || hasGaps) onGap()
   }
   const entries = entriesOf(loaded).filter((one) => one.resource?.resourceType !== 'Medication')
   return entries.filter((one) => one.isCurrent).map(({ title, section, record, resource }) => {
     const visit = (resource as Json)?.encounter ?? (resource as Json)?.context
-    return { patient, title, isAllergy: section === 'allergies', stored: record.stored as ShelvedRecord | undefined, visit: visit && idOf(String(visit.reference)) }
+    return { patient, title, isAllergy: section === 'allergies', isDiagnosis: section === 'problems', stored: record.stored as ShelvedRecord | undefined, visit: visit && idOf(String(visit.reference)) }
   })
 }
 
 /** Throws Unavailable and ProofError. */
-export async function loadEssentials(patients: readonly Patient[], wallet: Wallet): Promise<Essentials> {
+export async function loadEssentials(patients: readonly Patient[], wallet: Wallet, sections: readonly Section[] = ESSENTIALS): Promise<Essentials> {
   let hasGaps = patients.some((one) => one.view.status?.merged.length)
   const onGap = () => void (hasGaps = true)
-  const found = await Promise.all(patients.flatMap((patient) => onlineSources(patient, wallet, onGap).map((source) => loadFrom(patient, source, onGap))))
+  const found = await Promise.all(patients.flatMap((patient) => onlineSources(patient, wallet, onGap).map((source) => loadFrom(patient, source, sections, onGap))))
   return { found: found.flat(), hasGaps }
 }

@@ -18,6 +18,7 @@
 
   let list = $state.raw<{ total: number; rows: Review[] }>()
   let needingForm = $state<string>()
+  let warned = $state<string>()
   let scans = $state<FileList>()
 
   async function load() {
@@ -28,10 +29,12 @@
     const scan = needingForm === keyOf(review) ? scans?.[0] : undefined
     const document = scan?.size ? hex(sha256(new Uint8Array(await scan.arrayBuffer()))) : null
     const pids = review.records.map(one => one.pid)
-    const { needsForm } = await call<{ needsForm: boolean }>('decide', { pids, isSame, document })
+    const warnsFirst = warned !== keyOf(review)
+    const { needsForm, closesChart } = await call<{ needsForm: boolean; closesChart?: boolean }>('decide', { pids, isSame, document, warnsFirst })
+    warned = closesChart ? keyOf(review) : undefined
     needingForm = needsForm ? keyOf(review) : undefined
     scans = undefined
-    if (!needsForm) await load()
+    if (!needsForm && !closesChart) await load()
   }
 </script>
 
@@ -63,6 +66,7 @@
       {#if review.isBinding}<p class="note info">{words.binding}</p>{/if}
       <Job action={words.same} tone="plain" work={() => decide(review, true)}>
         <label><input type="checkbox" required /> {words.checked}</label>
+        {#if warned === keyOf(review)}<label class="note warning"><input type="checkbox" required /> <span role="alert">{words.closes}</span></label>{/if}
       </Job>
       <Job action={words.different} tone="plain" work={() => decide(review, false)}>
         {#if needingForm === keyOf(review)}

@@ -1,0 +1,37 @@
+"""The form in which an upstream stay is served to a reader who may not see its diagnoses (`fhir.reduced_stays`)."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from p2pledger.fhir.reduced_stays import reduced, restored
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.editing import editable, edited
+
+
+@dataclass(frozen=True, slots=True)
+class ReducedStay(ExtractedResource):
+    """A stay without its sensitive diagnoses."""
+
+    original: ExtractedResource = field(kw_only=True, repr=False)
+
+
+def reduce_stay(stay: ExtractedResource, is_telling: Callable[[ExtractedResource], bool]) -> ExtractedResource:
+    """Return a stay without what is telling. Each value is tested in an Encounter that has nothing else."""
+    whole = editable(stay)
+    rest = reduced(whole, lambda name, value: is_telling(edited({"resourceType": "Encounter", name: [value]})))
+    if rest == whole:
+        return stay
+    item = edited(rest)
+    return ReducedStay(stay.index, item.data, item.resource, stay.full_url, stay.around, original=stay)
+
+
+def as_stored(item: ExtractedResource) -> ExtractedResource:
+    """Return a record as the server has it. The result must not be shown."""
+    return item.original if isinstance(item, ReducedStay) else item
+
+
+def with_hidden_parts(shown: ExtractedResource, sent: ExtractedResource) -> ExtractedResource:
+    """Return a record's next version, with whatever its writer was not shown of the present one."""
+    if not isinstance(shown, ReducedStay):
+        return sent
+    return edited(restored(editable(shown.original), editable(shown), editable(sent)))
