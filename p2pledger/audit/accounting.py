@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from p2pledger.audit.disclosures import DescribedLine, Exemption
+from p2pledger.client.log_gaps import PartialLog
 from p2pledger.client.time_display import moment
 from p2pledger.client.times import day, years_before
 from p2pledger.primitives.errors import InvalidInput
@@ -152,6 +153,8 @@ class Accounting:
     entries: tuple[Entry, ...]
     """The disclosures that must be accounted for."""
     exempt: tuple[Entry, ...]
+    partial_log: PartialLog | None = field(default=None, repr=False)
+    """The log with its gaps, if it may have any."""
 
     @property
     def has_part2(self) -> bool:
@@ -168,6 +171,8 @@ class ProvenLog:
     height: int
     proven_ms: int
     rows: Sequence[DescribedLine] = field(repr=False)
+    partial_log: PartialLog | None = field(default=None, repr=False)
+    """The log with its gaps, if it may have any."""
 
 
 def account(
@@ -205,6 +210,7 @@ def account(
         from_ms=start,
         entries=tuple(entry for entry in entries if entry.exemption is None),
         exempt=tuple(entry for entry in entries if entry.exemption is not None),
+        partial_log=proven.partial_log,
     )
 
 

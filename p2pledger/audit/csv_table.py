@@ -30,9 +30,10 @@ def separator_for(accept_language: str) -> str:
     return ";" if _DECIMAL_COMMA.match(accept_language.lower()) else ","
 
 
-def to_csv(rows: Sequence[DescribedLine], separator: str = ",") -> bytes:
-    """Return the access log as CSV."""
-    return table(COLUMNS, map(_values, rows), separator)
+def to_csv(rows: Sequence[DescribedLine], separator: str = ",", losses: Iterable[str] = ()) -> bytes:
+    """Return the access log as CSV. It begins with a row for each sentence about something that is lost."""
+    lost = ((dict.fromkeys(COLUMNS) | {"decision": "LOST", "description": one}).values() for one in losses)
+    return table(COLUMNS, chain(lost, map(_values, rows)), separator)
 
 
 def table(columns: Sequence[str], rows: Iterable[Iterable[object]], separator: str = ",") -> bytes:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from p2pledger.audit import document_terms
 from p2pledger.audit.accounting import Accounting, Entry
 from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Exemption
+from p2pledger.audit.gaps import loss_sentences
 from p2pledger.client.times import day, instant
 from p2pledger.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import InvalidInput
@@ -210,12 +211,21 @@ def _facts(language: Language, accounting: Accounting) -> Iterator[tuple[str, st
     yield names["period"], say("accounting.period", first=day(accounting.from_ms), last=day(accounting.made_ms))
     yield names["made"], instant(accounting.made_ms)
     proven = instant(accounting.proven_ms)
+    if lost := _losses(language, accounting):
+        yield names["source"], say("accounting.partial", chain=accounting.chain.hex(), when=proven)
+        yield say("looked.gap.title"), " ".join(lost)
+        return
     yield names["source"], say("accounting.source", chain=accounting.chain.hex(), height=accounting.height, when=proven)
 
 
+def _losses(language: Language, accounting: Accounting) -> list[str]:
+    return [] if accounting.partial_log is None else loss_sentences(accounting.partial_log, language)
+
+
 def _sections(language: Language, accounting: Accounting) -> Iterator[_Section]:
+    none = "accounting.noneLeft" if _losses(language, accounting) else "accounting.none"
     for name, entries in (("listed", accounting.entries), ("others", accounting.exempt)):
-        says = language.say(f"accounting.{name}.lead" if entries else "accounting.none")
+        says = language.say(f"accounting.{name}.lead" if entries else none)
         yield _Section(language.say(f"accounting.{name}.heading"), says, [_row(language, entry) for entry in entries])
 
 

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from p2pledger.audit.disclosures import DescribedLine
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.log_gaps import PartialLog
-    from p2pledger.client.verify import VerifiedLog
     from p2pledger.records.manifest import Manifest
     from p2pledger.vault.details_wire import AccessDetail
 
@@ -64,8 +63,6 @@ class PatientLogExport:
             [AccessStatement.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
         )
         log = await available_log(ledger, self.pid)
-        if not log.is_whole:
-            raise Unavailable(f"{log.warning}. This format cannot mark a gap; use --format json, or 'audit log'")
         people = {**await roles_of(ledger, log.lines), **openings.people}
         openings = replace(openings, people=people, details=by_access(self.details))
         consents = await ledger.consents(self.pid)
@@ -105,7 +102,7 @@ class PatientLogExport:
     def written(
         self,
         form: str,
-        log: "VerifiedLog",
+        log: "PartialLog",
         rows: "list[DescribedLine]",
         since_ms: int | None,
         addresses: Path | None,
@@ -115,17 +112,20 @@ class PatientLogExport:
         """Render the log in the given format. Raise InvalidInput for an unusable input file."""
         from p2pledger.audit.balp import audit_bundle
         from p2pledger.audit.csv_table import to_csv
+        from p2pledger.audit.gaps import loss_sentences
 
         if form == "csv":
-            return to_csv(rows, self.separator)
+            return to_csv(rows, self.separator, loss_sentences(log, ENGLISH))
         if form == "fhir":
+            if not log.is_whole:
+                raise Unavailable(f"{log.warning}. AuditEvents cannot mark a gap; use another --format")
             return audit_bundle(rows, self.connection.founding().chain, self.details)
         return self._accounting(form, log, rows, since_ms, addresses, suspensions, font)
 
     def _accounting(
         self,
         form: str,
-        log: "VerifiedLog",
+        log: "PartialLog",
         rows: "list[DescribedLine]",
         since_ms: int | None,
         addresses: Path | None,
@@ -137,7 +137,7 @@ class PatientLogExport:
         from p2pledger.cli.common.clock import now_ms
 
         custodian = rows[0].custodian if rows else self.language.say("accounting.custodian")
-        proven = ProvenLog(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows)
+        proven = ProvenLog(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows, log)
         found = account(
             proven,
             now_ms(),

@@ -13,14 +13,17 @@ from p2pledger.audit.access_details import by_access
 from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.csv_table import to_csv
 from p2pledger.audit.disclosures import AccessStatement, LogContext, named
+from p2pledger.audit.gaps import loss_sentences
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html, to_pdf
+from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.log_explanations import staff_in
 from p2pledger.custodian.service.staff_names import StaffNames
+from p2pledger.i18n import ENGLISH
 from p2pledger.moved import names_of
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.organisation import Employer
@@ -53,8 +56,8 @@ class OfficerDocuments:
         if patient.organisation != self.employer.wallet().organisation:
             raise Rejected(Code.E_ROLE, "another organisation keeps this patient's records, and accounts for them")
         if form == "json":
-            return await ledger.export_log(patient.did)
-        log = await ledger.log(patient.did)
+            return await export_available_log(ledger, patient.did)
+        log = await available_log(ledger, patient.did)
         names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
         consents = await ledger.consents(patient.did)
         context = await self._log_context(log)
@@ -62,8 +65,10 @@ class OfficerDocuments:
             named, log.lines, names, patient.organisation, context, consents, log.released
         )
         if form == "csv":
-            return await trio.to_thread.run_sync(to_csv, rows, separator)
-        proven = ProvenLog(log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows)
+            return await trio.to_thread.run_sync(to_csv, rows, separator, loss_sentences(log, ENGLISH))
+        proven = ProvenLog(
+            log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows, log
+        )
         accounting = await trio.to_thread.run_sync(account, proven, ledger.time.now_ms())
         if form == "html":
             return await trio.to_thread.run_sync(to_html, accounting)

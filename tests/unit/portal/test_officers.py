@@ -16,16 +16,18 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.log_gaps import PartialLog, check_partial_log
 from p2pledger.custodian.erasure import EraseLetter
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.service import complaints
-from p2pledger.custodian.service.log_explanations import classes_in
+from p2pledger.custodian.service.log_explanations import classes_in, line_at
 from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.demo.records import bundle_of
 from p2pledger.health.access import leases
 from p2pledger.portal.names import read_names, sign_names
+from p2pledger.portal.staff import officer_documents
 from p2pledger.portal.staff.directory import NamePublisher
-from p2pledger.portal.staff.officer import access_log
+from p2pledger.portal.staff.officer import access_log, log_follower
 from p2pledger.portal.staff.officer.calls import OfficerCalls
 from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -322,3 +324,32 @@ async def test_only_officers_see_who_searched_for_whom(tmp_path: Path) -> None:
         assert await texts(start=1) == [anna]
         assert await texts(patient=anna, subject="dr-weber") == await texts(start=2) == []
         await hospital.post("searches", 403, doctor)
+
+
+@pytest.mark.slow
+async def test_a_lost_line_is_marked_and_stops_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def without_second(ledger: LedgerClient, pid: bytes) -> PartialLog:
+        reply = hospital.place.chain.log_reply(pid)
+        return check_partial_log(replace(reply, lines=(reply.lines[0], b"", reply.lines[2])), ledger.epochs.charters)
+
+    async def unless_second(ledger: LedgerClient, ref: LineRef) -> Any:
+        if ref.sequence == 2:
+            raise Unavailable("this node lacks a line")
+        return await line_at(ledger, ref)
+
+    monkeypatch.setattr(log_follower, "line_at", unless_second)
+    for module in (log_follower, officer_documents):
+        monkeypatch.setattr(module, "available_log", without_second)
+    async with hospital_in(tmp_path) as hospital:
+        anna, (_, doctor) = hospital.place.enrol("anna"), await hospital.consoles.approved("dr-weber")
+        for _ in range(3):
+            await hospital.asks(doctor, anna)
+        log, hers = hospital.calls._log, access_log.LogSearch(anna.did.hex())
+        await log.follower.catch_up()
+        everybody = await log.search(access_log.LogSearch(), 0)
+        assert [row.sequence for row in everybody.rows] == [3, 1] and everybody.from_ms != 0
+        (gap,) = (await log.search(hers, 0)).gaps
+        assert gap.startswith("One entry from between") and gap in (await log.export(hers)).decode()
+        for form in ("csv", "html"):
+            text = (await hospital.consoles.routes.documents.accounting(anna.did.hex(), form)).decode()
+            assert gap in text and "complete up to" not in text and "There were none" not in text

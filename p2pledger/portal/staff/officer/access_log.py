@@ -5,13 +5,16 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from typing import Annotated, Literal
 
 import trio
 from msgspec import Meta, Struct
 
 from p2pledger.audit import csv_table, document_terms, words
+from p2pledger.audit.gaps import gap_sentence
 from p2pledger.client.access_marks import shown_in_outage_ms
+from p2pledger.client.log_gaps import LogGap
 from p2pledger.client.patients import patient_status
 from p2pledger.client.times import instant
 from p2pledger.custodian.service.log_explanations import LogExplainer, classes_in, roles_at, staff_in
@@ -78,6 +81,8 @@ class LogPage(Struct, frozen=True, rename="camel"):
     total: int
     from_ms: int | None
     until_ms: int
+    gaps: Sequence[str] = ()
+    """A sentence for each run of the patient's entries that no node has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,30 +94,32 @@ class AccessLog:
 
     async def search(self, search: LogSearch, start: int, language: Language = ENGLISH) -> LogPage:
         """Return a page of accesses, newest first."""
-        (wanted, covered), index = await self._prepare(search), self.follower.index
+        (wanted, covered, gaps), index = await self._prepare(search), self.follower.index
         total, lines = await trio.to_thread.run_sync(
             lambda: (index.count(wanted), list(index.lines(wanted, start, PAGE)))
         )
         verdicts: dict[str, str] = {
             line.access_id.hex(): found.verdict for line in lines if (found := await self.review_of(line))
         }
-        return LogPage(await self.rows(lines, language), verdicts, total, covered.from_ms, covered.until_ms)
+        lost = [gap_sentence(gap, language) for gap in gaps]
+        return LogPage(await self.rows(lines, language), verdicts, total, covered.from_ms, covered.until_ms, lost)
 
     async def export(self, search: LogSearch, separator: str = ",") -> bytes:
         """Return all matching accesses as CSV."""
         if not search.patient.strip():  # A file cannot say that the index is behind, so wait for it.
             await self._catch_up(math.inf)
-        (wanted, _), index = await self._prepare(search), self.follower.index
+        (wanted, _, gaps), index = await self._prepare(search), self.follower.index
         if (total := await trio.to_thread.run_sync(index.count, wanted)) > EXPORT_ROWS_MAX:
             raise InvalidInput(
                 f"{total:,} accesses match, and a file holds {EXPORT_ROWS_MAX:,}; export shorter periods"
             )
         rows = await self.rows(await trio.to_thread.run_sync(lambda: list(index.lines(wanted))))
-        return await trio.to_thread.run_sync(csv_table.table, _COLUMNS, map(_cells, rows), separator)
+        cells = chain(map(_gap_cells, gaps), map(_cells, rows))
+        return await trio.to_thread.run_sync(csv_table.table, _COLUMNS, cells, separator)
 
     async def patients(self, search: LogSearch) -> list[bytes]:
         """Return the patients who have a matching access."""
-        wanted, _ = await self._prepare(search)
+        wanted, *_ = await self._prepare(search)
         return await trio.to_thread.run_sync(lambda: [*{one.pid for one in self.follower.index.lines(wanted)}])
 
     async def line(self, pid: bytes, which: int | bytes) -> LogLine:
@@ -168,21 +175,23 @@ class AccessLog:
 
         return await trio.to_thread.run_sync(lambda: list(described()))
 
-    async def _prepare(self, search: LogSearch) -> tuple[LogFilter, Progress]:
+    async def _prepare(self, search: LogSearch) -> tuple[LogFilter, Progress, list[LogGap]]:
         """Resolve the names in a search, and bring the index up to date for it."""
         if search.from_ms is not None and search.before_ms is not None and search.from_ms >= search.before_ms:
             raise InvalidInput("the period ends before it begins")
-        own, pids, readers = self.employer.wallet().organisation, None, None
+        own, pids, readers, logs = self.employer.wallet().organisation, None, None, []
         if search.employee.strip():
             readers = await trio.to_thread.run_sync(self._find_staff, search.employee, own)
         if search.patient.strip():
             pid = (await self.employer.patient(search.patient)).did
             pids = [pid, *(one.pid for one in (await patient_status(self.employer.ledger(), pid)).merged)]
-            covered = Progress(until_ms=min([await self.follower.add_patient(one) for one in pids]))
+            logs = [await self.follower.add_patient(one) for one in pids]
+            covered = Progress(until_ms=min(one.proven_ms for one in logs))
         else:
             await self._catch_up(_CATCH_UP_S)  # The page says how far the index has got.
             covered = await trio.to_thread.run_sync(self.follower.index.progress)
-        return LogFilter(pids, readers, search.from_ms, search.before_ms, search.only_emergencies or None), covered
+        wanted = LogFilter(pids, readers, search.from_ms, search.before_ms, search.only_emergencies or None)
+        return wanted, covered, [gap for one in logs for gap in one.gaps]
 
     async def _catch_up(self, within_s: float) -> None:
         try:
@@ -241,3 +250,7 @@ def _outcome(line: LogLine) -> Outcome:
 def _cells(row: LogRow) -> tuple[object, ...]:
     who = row.patient, row.pid, row.sequence, row.reader, row.role, row.organisation
     return instant(row.time_ms), *who, row.purpose, row.outcome, row.why, row.records, " ".join(row.classes), row.access
+
+
+def _gap_cells(gap: LogGap) -> tuple[object, ...]:
+    return tuple((dict.fromkeys(_COLUMNS) | {"outcome": "LOST", "why": gap_sentence(gap, ENGLISH)}).values())

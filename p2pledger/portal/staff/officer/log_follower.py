@@ -8,13 +8,15 @@ import structlog
 import trio
 
 from p2pledger.chain.receipt import Executed
+from p2pledger.client.log_gaps import PartialLog
+from p2pledger.client.partial_log import available_log
 from p2pledger.custodian.service.log_explanations import line_at, staff_in
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.registry import decode_event
 from p2pledger.portal.staff.officer.log_index import LogIndex, Progress
 from p2pledger.portal.staff.organisation import Employer
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.vault.privacy_wire import LineRef
 
 POLL_S, RETRY_S = 5.0, 30.0
@@ -59,16 +61,19 @@ class LogFollower:
             progress, lines = await trio.to_thread.run_sync(self.index.progress), list[LogLine]()
             while progress.height < tip:
                 progress, receipts = await self._next_block(progress)
-                lines += await self._lines_in(receipts)
+                found = [await self._line(ref) for ref in _lines_in(receipts)]
+                if None in found:  # As after an archived block, searches are complete only from the next one on.
+                    progress = Progress(progress.height, None, progress.until_ms)
+                lines += await self._ours([*filter(None, found)]) if found else []
                 if progress.height == tip or progress.height % _SAVE_EVERY == 0 or len(lines) >= _SAVE_EVERY:
                     await trio.to_thread.run_sync(self.index.add, lines, progress)
                     lines = []
 
-    async def add_patient(self, pid: bytes) -> int:
-        """Index one patient's whole log, even if its blocks are archived. Return the time up to which it is proven."""
-        proven = await self.employer.ledger().log(pid)
+    async def add_patient(self, pid: bytes) -> PartialLog:
+        """Index one patient's whole log, even if its blocks are archived, and return it with any gaps."""
+        proven = await available_log(self.employer.ledger(), pid)
         await trio.to_thread.run_sync(self.index.add, await self._ours([*proven.lines, *proven.newer]))
-        return proven.proven_ms
+        return proven
 
     async def _next_block(self, before: Progress) -> tuple[Progress, Sequence[Executed]]:
         height = before.height + 1
@@ -84,13 +89,23 @@ class LogFollower:
         from_ms = None if is_pruned else time_ms if before.from_ms is None else before.from_ms
         return Progress(height, from_ms, time_ms), block.receipts
 
-    async def _lines_in(self, receipts: Sequence[Executed]) -> list[LogLine]:
-        events, ledger = (decode_event(data) for one in receipts for data in one.known), self.employer.ledger()
-        refs = [LineRef(one.pid, one.sequence) for one in events if isinstance(one, AccessDecided)]
-        return await self._ours([await line_at(ledger, ref) for ref in refs]) if refs else []
+    async def _line(self, ref: LineRef) -> LogLine | None:
+        """Return a line, or None if it is lost at every node. One lost line must not stop the index for good."""
+        try:
+            return await line_at(self.employer.ledger(), ref)
+        except Unavailable:
+            rest = await available_log(self.employer.ledger(), ref.pid)
+            if any(gap.first <= ref.sequence <= gap.last for gap in rest.gaps):
+                return None
+            raise
 
     async def _ours(self, lines: Sequence[LogLine]) -> list[LogLine]:
         own = self.employer.wallet().organisation
         patients = [await self.employer.identity(pid) for pid in {line.pid for line in lines}]
         ours = {one.did for one in patients if one is not None and one.organisation == own}
         return [line for line in lines if line.pid in ours or staff_in(line) == (own, line.actor)]
+
+
+def _lines_in(receipts: Sequence[Executed]) -> list[LineRef]:
+    events = (decode_event(data) for one in receipts for data in one.known)
+    return [LineRef(one.pid, one.sequence) for one in events if isinstance(one, AccessDecided)]

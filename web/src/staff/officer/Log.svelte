@@ -49,7 +49,10 @@
 
 {#await ask<LogPage>('log', { account, search, start, language })}
   <p class="note" role="status">{words.working}</p>
-{:then { rows, verdicts, total, fromMs, untilMs }}
+{:then { rows, verdicts, total, fromMs, untilMs, gaps }}
+  {#each gaps as gap, place (place)}
+    <p class="note warning">{gap}</p>
+  {/each}
   {#if fromMs !== 0}
     <p class="note warning">{told.log.archived(shown.moment(fromMs ?? Date.now()))}</p>
   {/if}

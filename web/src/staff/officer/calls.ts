@@ -22,7 +22,7 @@ export interface LogRow {
   records: number
   classes: (keyof typeof words.entry.classes)[]
 }
-export interface LogPage { rows: LogRow[]; verdicts: Record<string, Verdict>; total: number; fromMs: number | null; untilMs: number }
+export interface LogPage { rows: LogRow[]; verdicts: Record<string, Verdict>; total: number; fromMs: number | null; untilMs: number; gaps: string[] }
 export interface Case { row: LogRow; subject: string | null; patientName: string | null; birthDate: string | null; records: string[]; reason: string | null; verdict: Verdict | null; findings: string | null; reviewer: string | null }
 export interface Queued extends Complaint { pid: string; sequence: number }
 export interface QueuedCorrection { pid: string; id: string; patient: string; patientName: string | null; birthDate: string | null; proxy: string | null; record: string; title: string; text: string; timeMs: number; answer: CorrectionAnswer | null }
