@@ -12,9 +12,12 @@ from p2pledger.custodian.store_places import has_objects
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.storage.batch_sync import file_system_of
 from p2pledger.store.checks import StoreReport, examine, reason_and_remedy
 from p2pledger.vault.store_ids import is_bare_mount_point
 from p2pledger.vault.volumes import marked_volumes, missing_volume
+
+_NETWORK_FILE_SYSTEMS = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "fuse.sshfs"})
 
 
 async def check_store(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
@@ -40,6 +43,18 @@ async def check_bucket(home: Home, _ledger: LedgerClient | None, _now_ms: int) -
             await trio.to_thread.run_sync(bucket.probe, abandon_on_cancel=True)
     except StoreError as error:
         health.fail(f"its bucket accepts no write: {error}", "check the S3 service, its quota, and your credentials")
+    return health
+
+
+async def check_file_systems(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if LMDB or SQLite files are on a network file system, where their locks and memory maps do not hold."""
+    health = Checkup(home.card.name)
+    for folder in (home.layout.root, home.state):
+        path = await trio.to_thread.run_sync(folder.resolve, abandon_on_cancel=True)
+        if (kind := file_system_of(path)) in _NETWORK_FILE_SYSTEMS:
+            remedy = "stop the node and the services, and move it to a local disk or a block volume"
+            health.fail(f"{folder} is on a network file system ({kind}), which can damage its stores", remedy)
+            break
     return health
 
 

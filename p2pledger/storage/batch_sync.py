@@ -54,10 +54,10 @@ def _can_use_syncfs(folder: Path) -> bool:
     version = re.match(r"(\d+)\.(\d+)", os.uname().release)
     if os.uname().sysname != "Linux" or version is None or (int(version[1]), int(version[2])) < _SYNCFS_LINUX_MIN:
         return False
-    return _kind_of(folder.resolve()) in _SYNCFS_FILE_SYSTEMS
+    return file_system_of(folder.resolve()) in _SYNCFS_FILE_SYSTEMS
 
 
-def _kind_of(folder: Path) -> str:
+def file_system_of(folder: Path) -> str:
     """Return the type of the folder's file system as `mount` names it, or an empty string if it is unknown."""
     mounted: dict[Path, str] = {}
     try:

@@ -172,7 +172,7 @@ def address(connection: Connection) -> None:
         return new_trade_key(trader, await active_members(ledger), connection.founding().chain, period, number)
 
     key, operation = own.ask(trader.wallet.account, prepare)
-    connection.ask(key, lambda ledger: ledger.submit(operation))
+    _sender(connection)(key, lambda ledger: ledger.submit(operation))
     connection.session.show({"address": key.public})
 
 
@@ -483,6 +483,20 @@ def _own_node(connection: Connection) -> Connection:
     return replace(connection, genesis_file=None, node_texts=())
 
 
+def _sender(connection: Connection) -> "Callable[..., Any]":
+    """Return `connection.ask`, which warns once if it sends an address's transaction through our own node."""
+    has_warned = False
+
+    def send(key: "SigningKey", work: "Callable[[LedgerClient], Any]") -> Any:
+        nonlocal has_warned
+        if not (has_warned or connection.node_texts) and key.public != connection.organisation().account.public:
+            has_warned = True
+            say("warning: your own node submits this, which shows whose address it is; name others with --node")
+        return connection.ask(key, work)
+
+    return send
+
+
 def _as_organisation(connection: Connection, operation: "Record") -> None:
     connection.ask(connection.organisation().account, lambda ledger: ledger.submit(operation))
 
@@ -507,7 +521,7 @@ def _as_holder(
     key = own.ask(trader.wallet.account, signer)
     if key is None:
         raise Refused(Code.E_ACTOR if is_receiver else Code.E_NOT_OWNER)
-    connection.ask(key, lambda ledger: ledger.submit(operation(handle)))
+    _sender(connection)(key, lambda ledger: ledger.submit(operation(handle)))
 
 
 def _executor(connection: Connection) -> "OrderExecutor":
@@ -515,7 +529,7 @@ def _executor(connection: Connection) -> "OrderExecutor":
 
     trader, own = _trader(connection), _own_node(connection)
     return OrderExecutor(
-        _names(connection), trader, own.ask, connection.ask, partial(own.time_ms, trader.wallet.account)
+        _names(connection), trader, own.ask, _sender(connection), partial(own.time_ms, trader.wallet.account)
     )
 
 

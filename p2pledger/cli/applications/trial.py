@@ -143,6 +143,8 @@ def cut(
     paper = files.commit_rows(number, rows, gone, None if cards is None else frozenset(cards))
     for path in filter(is_read_as_windows_1252, data):
         say(f"note: {path.name} is not UTF-8, and was read as Windows-1252 (Latin-1)")
+    if consents is None:
+        say("warning: consent was not checked, so participants who have withdrawn stay in this cut; see --consents")
     files.keep_cut(number, paper)
     made = DataCut(Bytes16(files.study), Bytes32(paper.root), paper.rows, paper.participants, len(paper.withdrawn))
     _submit(connection, made)
@@ -255,6 +257,8 @@ def verify(session: CommandContext, report: Path, chain: bytes | None, **origina
     verdict = verify_study(files, text, StudyOriginals(**originals))
     if chain is not None:
         require_chain(verdict.history, chain)
+    else:
+        say("warning: the sponsor could have made this chain itself. Get the consortium's chain id, and add --chain")
     _say_verdict(session, verdict)
 
 

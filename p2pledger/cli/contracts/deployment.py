@@ -109,6 +109,7 @@ def propose(
         raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
     _require_language(connection, program, file)
     warn_of_deployment(connection.founding(), use)
+    _warn_of_outages(use, outage)
     _propose(connection, name, Deploy(use, _for_chain(connection, program), mib << 20, outage, texts))
 
 
@@ -131,6 +132,7 @@ def upgrade(connection: Connection, name: str, file: Path, mib: int | None, outa
         raise InvalidInput(f"nothing is deployed under the name {name}; deploy it with 'contract propose'")
     _require_language(connection, program, file)
     program, bytes_max = _for_chain(connection, program), before.bytes_max if mib is None else mib << 20
+    _warn_of_outages(before.use, outage or before.outage)
     _propose(connection, name, Deploy(before.use, program, bytes_max, outage or before.outage, before.sentences))
 
 
@@ -193,6 +195,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
             await _warn_of_dependents(ledger, operation.name)
         if isinstance(operation.change, Deploy):
             warn_of_deployment(ledger.founding, operation.change.use)
+            _warn_of_outages(operation.change.use, operation.change.outage)
             facts |= terms(operation.change)
             source = to_source(operation.change.program)
             await _require_right_words(ledger, connection.session, facts, operation.change.program)
@@ -308,6 +311,14 @@ async def _warn_of_dependents(ledger: "LedgerClient", name: str) -> None:
         say(
             f"warning: {name} has tables that are read by {', '.join(dependents)}. Once it is retired, every call that "
             "reads them faults, and every policy or template that reads them denies the access"
+        )
+
+
+def _warn_of_outages(use: "Use", outage: "Outage") -> None:
+    if (use, outage) == ("policy", "deny"):
+        say(
+            "warning: without a quorum, this policy closes every chart at every member, except for breaking the glass. "
+            "A proposal with '--outage journal' keeps them open"
         )
 
 

@@ -5,6 +5,7 @@ import time
 import pytest
 import trio
 
+from p2pledger.custodian import store_checks
 from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
 from p2pledger.custodian.emergency_checks import check_emergency_openings
 from p2pledger.custodian.restore_losses import tables_of
@@ -58,3 +59,9 @@ def test_an_open_port_for_monitors_and_old_unfiled_samples(home):
     (folder / "1.minute").touch()
     assert not faults(check_vitals, home, time.time() * 1000 + 6 * DAY_MS)
     assert "not filed" in faults(check_vitals, home, time.time() * 1000 + 8 * DAY_MS)
+
+
+def test_stores_on_a_network_file_system(home, monkeypatch):
+    for kind, is_fault in (("xfs", False), ("nfs4", True)):
+        monkeypatch.setattr(store_checks, "file_system_of", {home.state.resolve(): kind}.get)
+        assert ("network file system" in faults(store_checks.check_file_systems, home)) == is_fault

@@ -20,7 +20,7 @@ def test_each_file_is_synced_by_itself_where_one_sync_could_hide_a_failure(
         synced.append(os.readlink(f"/proc/self/fd/{descriptor}"))
 
     monkeypatch.setattr(os, "fsync", noting)
-    monkeypatch.setattr(batch_sync, "_kind_of", lambda folder: kind)
+    monkeypatch.setattr(batch_sync, "file_system_of", lambda folder: kind)
     with batch_sync.together(tmp_path) as write:
         write(tmp_path / "one", b"1")
         write(tmp_path / "other", b"2")

@@ -102,7 +102,7 @@ def test_where_one_sync_does_not_promise_it_each_file_has_its_own(
 ) -> None:
     """F-35: a file system of user space may keep for itself what it was given."""
     synced: list[int] = []
-    monkeypatch.setattr(batch_sync, "_kind_of", lambda folder: "fuse.gocryptfs")
+    monkeypatch.setattr(batch_sync, "file_system_of", lambda folder: "fuse.gocryptfs")
     monkeypatch.setattr(os, "fsync", synced.append)
     vault.store.put_all({sha256(bytes([one])): bytes([one]) for one in range(9)}, lambda done: None)
     assert len(synced) >= 2 * 9
