@@ -1,6 +1,7 @@
 """Tell `doctor` how well a home's label tables fit its vault. A gateway checks its upstream server itself."""
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from math import ceil
 
@@ -8,13 +9,14 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.checkup import Checkup
-from p2pledger.custodian.daemon import committed_roots, own_store
-from p2pledger.custodian.ingest.chart_labels import ChartLabeller
+from p2pledger.custodian.daemon import committed_roots, own_store, own_vault
+from p2pledger.custodian.ingest.chart_labels import ChartLabeller, Stored
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.label_findings import inheritance_costs, label_findings
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.custodian.service.database import custodian_of, open_tables
+from p2pledger.fhir.sensitivity import by_reason, covers
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput, Rejected, StoreError
@@ -35,7 +37,13 @@ def _check(home: Home) -> Checkup:
     try:
         policy = _policy_in_force(home)
         survey = CodeSurvey(policy.tables, policy.ask)
-        survey.add([*_sample(home, policy)])
+        sample = [*_sample(home, policy)]
+        survey.add([item for _, item in sample])
+        if sample and any(home.layout.labels.glob("*.csv")) and _lacks_label(home, policy, sample):
+            health.fail(
+                "its vault has records without a label that its tables give them now, so those are not protected",
+                "run 'p2pledger record relabel --renew'",
+            )
     except InvalidInput as error:
         health.fail(f"its label tables cannot be used: {error}", "correct that file")
     except StoreError as error:  # The checks of the stores fail, and say what to do.
@@ -55,7 +63,7 @@ def _policy_in_force(home: Home) -> LabellingPolicy:
     return LabelFiles(home.layout.labels, tables, tables.local).policy()
 
 
-def _sample(home: Home, policy: LabellingPolicy) -> Iterator[ExtractedResource]:
+def _sample(home: Home, policy: LabellingPolicy) -> Iterator[tuple[Stored, ExtractedResource]]:
     """Yield evenly spaced records of some batches. Batch ids are hashes, so the first ones are a random choice."""
     if home.organisation_keys is None or not (batches := committed_roots(home, _BATCHES)):
         return
@@ -66,4 +74,17 @@ def _sample(home: Home, policy: LabellingPolicy) -> Iterator[ExtractedResource]:
     stored = [(manifest, entry) for manifest in manifests for entry in manifest.entries]
     labeller = ChartLabeller(vault, policy)
     for index, one in enumerate(stored[:: ceil(len(stored) / _RECORDS) or 1]):
-        yield labeller.stored_item(index, one, set())
+        yield one, labeller.stored_item(index, one, set())
+
+
+def _lacks_label(home: Home, policy: LabellingPolicy, sample: Sequence[tuple[Stored, ExtractedResource]]) -> bool:
+    """Return whether readers can get a record whose own codes would make it more sensitive today."""
+    outdated = defaultdict[bytes, set[str]](set)
+    for ((manifest, entry), _), facts in zip(sample, policy.facts([item for _, item in sample]), strict=True):
+        if not covers(entry.labels, by_reason(facts.own)):
+            outdated[manifest.pid].add(str(manifest.ref(entry.index)))
+    if not outdated:
+        return False
+    vault = own_vault(home, custodian_of(home))
+    replaced = (str(ref) for pid in outdated for one in vault.chart(pid) for ref in one.revisions.values())
+    return bool(set[str]().union(*outdated.values()).difference(replaced, vault.withheld()))

@@ -74,6 +74,7 @@ from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.store import spool_location, store_location
@@ -491,7 +492,13 @@ def _sources(
     ]
     others = [
         ChartSource(
-            one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base, hints), timeout_s
+            one.member or one.name,
+            one.organisation,
+            reader,
+            one.base,
+            Aliases(one.name, one.base, hints),
+            timeout_s,
+            TableLinks.to_gateway(reader),
         )
         for one, reader in zip(setup.remotes, remotes, strict=True)
         if one.is_merged
@@ -499,11 +506,14 @@ def _sources(
     for vault in (
         _custodians(setup, parts.links, directory.custodian) if upstream is not None and config.vault.merge else ()
     ):
-        if vault.people:
+        if vault.people and upstream is not None:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
             locator, aliases = Locator(hints, f"vault {name}"), Aliases(name, None, hints)
             vault_reader = VaultReader([vault], directory, parts.sessions, locator=locator, file_space=space)
-            others.append(ChartSource(title, vault.custodian.organisation, vault_reader, None, aliases, timeout_s))
+            links = TableLinks.to_vault(vault, directory, upstream)
+            others.append(
+                ChartSource(title, vault.custodian.organisation, vault_reader, None, aliases, timeout_s, links)
+            )
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
     return MergedReader(ours, others, locator=Locator(hints, "merged")) if others else own, remotes
 

@@ -33,7 +33,8 @@ class FindChart(Record, frozen=True, tag=255):
     """The reader's organisation."""
     purpose: Purpose
     pid: Bytes16 | None
-    """The patient's id at this custodian. If it is None, the custodian goes by `identity`."""
+    """The patient's id at this custodian. If it is None, the custodian goes by `identity`. Otherwise it compares only
+    the birth date, which release 0.4.0 ignores."""
     identity: SharedIdentity
 
 

@@ -51,7 +51,8 @@ class ChartDiscovery:
             coverage = await self._coverage_if_open(reader, request, Bytes16(pid))
             if coverage is None:
                 continue
-            if request.pid is None and not await self.identities.is_one_person(pids, request.identity.birth_date):
+            is_compared = request.pid is None or request.identity.birth_date
+            if is_compared and not await self.identities.is_one_person(pids, request.identity.birth_date):
                 return ChartFound("doubtful")
             return await self._describe(Bytes16(pid), coverage)
         return ChartFound("none")

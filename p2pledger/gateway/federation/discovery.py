@@ -28,6 +28,8 @@ from p2pledger.http.federation_wire import (
 from p2pledger.moved import names_of
 from p2pledger.primitives.ids import Bytes16
 
+BY_PID = ""
+"""The system of an identifier that is a pid in hexadecimal. Release 0.4.0 finds nobody by it, and searches nothing."""
 _NO_PID = bytes(16)
 _Identifier = tuple[str, str]
 
@@ -60,7 +62,7 @@ class PatientFinder:
 
     async def find(self, request: FindPatient, requester: Requester) -> PatientFound:
         """Return the pid of the patient with these identifiers, if that chart is open to the reader."""
-        matches = sorted(await self._matches(request.identifiers), key=_is_replaced)
+        matches = sorted(await self._matches(request.identifiers) or await self._with_pid(request), key=_is_replaced)
         ids = [str(one.resource.get("id")) for one in matches]
         # Without a match, make the same requests as for a closed chart, so that the answer takes as long.
         pids = [await self._open_pid(patient, requester) for patient in ids or [NOBODY]]
@@ -71,6 +73,13 @@ class PatientFinder:
         if not is_one_person or not any(_may_be_same(request.birth_date, _birth_date(one)) for one in matches):
             return PatientFound(None, is_doubtful=True)
         return PatientFound(Bytes16(pid))
+
+    async def _with_pid(self, request: FindPatient) -> list[ExtractedResource]:
+        """Return the patient whom the request names by her pid, so that her birth date is compared."""
+        if not re.fullmatch("[0-9a-f]{32}", pid := dict(request.identifiers).get(BY_PID, "")):
+            return []
+        item = await _patient(self.upstream, await self.directory.patient(bytes.fromhex(pid)) or NOBODY)
+        return [] if item is None else [item]
 
     async def _matches(self, identifiers: Sequence[_Identifier]) -> list[ExtractedResource]:
         """Return the upstream server's patients who have one of these identifiers now."""
@@ -104,6 +113,12 @@ class PatientFinder:
 
     async def _is_open(self, pid: bytes, requester: Requester) -> bool:
         return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(requester)
+
+
+async def birth_date_of(upstream: Upstream, patient: str) -> str:
+    """Return a patient's birth date on our server, or an empty string if it is unknown. Raises RequestError."""
+    item = await _patient(upstream, patient)
+    return "" if item is None else _birth_date(item)
 
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:

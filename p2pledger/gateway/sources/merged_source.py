@@ -22,10 +22,13 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _REFUSED = "The ledger or a vault service refuses this request."
+_LINK_SHARE = 0.15
+"""The part of a source's timeout for comparing birth dates. It leaves time to turn to a failover replica."""
 _log = structlog.get_logger()
 
 
@@ -77,6 +80,7 @@ class ChartSource:
     aliases: Aliases | None = None
     """None for our own source, whose ids stay as they are."""
     timeout_s: float = math.inf
+    links: TableLinks | None = None
 
     def merged_name(self, name: str) -> str:
         """Return the name in the merged order for a name in this source's order. Both begin with the type."""
@@ -104,6 +108,7 @@ class ChartSource:
             parameters = translated
         try:
             with trio.fail_after(self.timeout_s):
+                doubts = await self._check_link(search)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
@@ -116,7 +121,11 @@ class ChartSource:
                 fault if isinstance(error, RequestError) or not is_refusal(fault) else replace(fault, text=_REFUSED)
             )
         ranks = {} if part.ranking is None else {self.merged_name(key): part.ranking.ranks[key] for key in shown.order}
-        return SourceAnswer(self, self._with_our_ids(search, shown), ranks)
+        return SourceAnswer(self, self._with_our_ids(search, shown.with_warnings(doubts)), ranks)
+
+    async def _check_link(self, search: ChartSearch) -> list[str]:
+        within_s = _LINK_SHARE * self.timeout_s
+        return [] if self.links is None else await self.links.check(search.query, search.patient, within_s)
 
     async def file(self, query: RecordQuery, alias: str) -> Page:
         """Return one of another source's files, by our id for it. Raises RequestError."""

@@ -48,6 +48,8 @@ _UNCONFIRMED = replace(
     text="A vault service cannot confirm that only one chart uses this id, because it is unavailable, is still "
     f"building its index, or needs an upgrade. {_NAME_THE_CHART}",
 )
+UNNAMED_VERSION = "*"
+"""Stands for the version of a patch that names none. A change is never made on a guess, as a read may be."""
 _CHARTS_AT_ONCE = 8
 _FILE_LINK = re.compile(rb'"url"\s*:\s*"Binary\\?/([A-Za-z0-9.-]{1,64})(?=")')
 _LINK_WITH_CHART = re.compile(rb'("url"\s*:\s*"Binary\\?/[A-Za-z0-9.-]{1,64})\?patient=([\w.~%-]+)(?=")')
@@ -231,6 +233,8 @@ class ChartChoice:
         if sharing.shared:
             return _AMBIGUOUS
         is_only_chart_met = {*meant} == {chart.patient} and self.locator.is_complete
+        if self.version == UNNAMED_VERSION:
+            return _UNCONFIRMED if not sharing.is_confirmed else None if is_only_chart_met else _AMBIGUOUS
         return None if sharing.is_confirmed or is_only_chart_met else _UNCONFIRMED
 
     async def _refuse(self, fault: Fault, patients: Sequence[str]) -> NoReturn:

@@ -15,6 +15,7 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.fhir.identity import is_globally_unique
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.kept_protection import is_same_content
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
@@ -29,7 +30,7 @@ from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
-from p2pledger.gateway.sources.vault_ids import without_chart_in_links
+from p2pledger.gateway.sources.vault_ids import UNNAMED_VERSION, without_chart_in_links
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.authorship import as_written_by_patient
 from p2pledger.gateway.writes.documents import (
@@ -213,11 +214,13 @@ class VaultWriter:
         )
 
     async def _in_chart_of_version(self, query: RecordQuery, request: WriteRequest) -> RecordQuery:
-        """Name the chart that has the version in `If-Match`, unless the request names one itself."""
+        """Name the chart that a patch is certain to mean, as by its `If-Match`, unless the request names one itself."""
         version = ETAG.fullmatch((request.match or "").strip())
-        if version is None or query.chart is not None:
+        identifier = str(request.identifier)
+        if query.chart is not None or (version is None and is_globally_unique(identifier)):
             return query
-        chart = await self.records.chart_meant(query, request.resource_type, str(request.identifier), version[1])
+        named = UNNAMED_VERSION if version is None else version[1]
+        chart = await self.records.chart_meant(query, request.resource_type, identifier, named)
         return replace(query, chart=chart)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:

@@ -13,6 +13,7 @@ from p2pledger.custodian.label_checks import check_labels
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.node.home.home import Home
 from p2pledger.storage.home_lock import exclusive_lock
+from tests.unit.cli.town import run
 from tests.unit.custodian.test_member_backup import member_with_chart
 
 pytestmark = pytest.mark.slow
@@ -71,3 +72,15 @@ async def test_unclassified_records_and_damaged_label_tables_are_failures(home):
     (home.layout.labels / "own.csv").write_text("http://loinc.org,Jul-21,HIV")
     (finding,) = (await check_labels(home, None, 0)).findings
     assert "own.csv, line 1: 'Jul-21'" in finding.reason
+
+
+def test_a_changed_table_is_a_failure_until_the_stored_records_are_protected(home):
+    def is_outdated():
+        return any("record relabel" in one.remedy for one in trio.run(check_labels, home, None, 0).findings)
+
+    home.layout.labels.mkdir(exist_ok=True)
+    for code, is_stored in (("99999-5", False), ("8302-2", True)):
+        (home.layout.labels / "own.csv").write_text(f"http://loinc.org,{code},HIV")
+        assert is_outdated() == is_stored
+    run("record", "relabel", "--withhold", "--home", home.layout.root)
+    assert not is_outdated()

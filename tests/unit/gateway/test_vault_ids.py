@@ -326,6 +326,21 @@ class Links:
         return await self.real.ask(address, question, *more)
 
 
+async def test_a_patch_is_refused_where_a_read_would_guess(tmp_path):
+    async with two_charts(tmp_path) as place:
+
+        async def patch():
+            body = [{"op": "add", "path": "/language", "value": "en"}]
+            return (await place.ask("PATCH", "Encounter/2", body)).status_code
+
+        await statuses(place, "Encounter?patient=ann&_id=1")
+        assert await patch() == 409, "the id may come from Ben's chart, which refers to a visit that it lacks"
+        await statuses(place, "Encounter?patient=ann")
+        assert await patch() == 200
+        add_member(place).failure = "indexes"
+        assert await patch() == 503
+
+
 @pytest.mark.parametrize("failure", ["is down", "is old", "indexes"])
 async def test_while_a_member_cannot_confirm_ids_a_reader_gets_what_she_has_found_in_one_chart(tmp_path, failure):
     async with two_charts(tmp_path) as place:
