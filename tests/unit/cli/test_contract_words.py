@@ -155,6 +155,7 @@ def test_the_commands_expand_purposes_only_where_the_chain_does_not(tmp_path: Pa
         propose_unchecked(town, source)
         assert ("would miss BIORCH" in said(run("contract", "review", 1, *hospital, expect=2 * is_old))) == is_old
         made = run("contract", "propose", "other", file, "--as=policy", *hospital, "--output", "json")
+        assert "closes every chart" in made.stderr
         town.chain.tick()
         town.chain.tick()
         assert ("BIORCH" in run("contract", "review", 2, *hospital).stdout) == is_old

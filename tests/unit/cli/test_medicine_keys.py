@@ -2,7 +2,7 @@
 
 import inspect
 import json
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from types import SimpleNamespace
 
 import pytest
@@ -160,3 +160,16 @@ def test_the_members_sign_the_stop_or_takeover_of_an_address(tmp_path, monkeypat
         successor = town.chain.state.get(state_keys.trade_successor(bytes.fromhex(address)))
         assert successor == (town.homes[0].card.organisation if command == "take-over" else None)
         assert trade_key_of(bytes.fromhex(address), town.chain.state).is_stopped
+
+
+def test_only_an_address_that_goes_through_the_own_node_is_warned_of(houses, capsys):
+    corner = houses["Corner"]
+    for house, signer, warnings in (
+        (corner, TILL, 1),
+        (corner, corner.organisation().account, 0),
+        (replace(corner, node_texts=("another member's",)), TILL, 0),
+    ):
+        send = medicine._sender(house)
+        for _ in range(2):
+            send(signer, lambda ledger: ledger.current(b"key"))
+        assert capsys.readouterr().err.count("whose address it is") == warnings

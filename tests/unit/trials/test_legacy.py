@@ -72,6 +72,7 @@ def test_an_old_design_is_saved_unchanged(study: Path) -> None:
 def test_the_command_succeeds_and_says_what_is_not_covered(study: Path) -> None:
     (study / "report.json").write_text(report(PAIN, SLEEP))
     result = CliRunner().invoke(trial, ["verify", str(study / "report.json"), "--output", "json"])
+    assert "add --chain" in result.stderr
     assert result.exit_code == 0
     assert [row["finding"] for row in json.loads(result.stdout)] == ["not covered"]
     assert all(words in result.stderr for words in (ODM_GAPS, DATASET_GAPS, "not the title"))
