@@ -139,7 +139,7 @@ export class WholeChart {
       hospital.sources.push(gatewaySource(reader, hospital.name, place, this.hospitals))
     }
     for (const source of hospital.sources) void this.chart.add(source)
-    if (place.gateway === 'silent') hospital.trouble = new Declined(503, told.charts.gatewaySilent)
+    if (place.gateway === 'silent') hospital.trouble = new Declined(503, told.charts.gatewaySilent.replace(/\.$/, ''))
     this.enter(hospital, hospital.trouble ? 'failed' : (place.absence ?? 'found'))
   }
 
