@@ -11,6 +11,7 @@ from itertools import count
 from random import Random
 
 from tests.privacy.generators.charts import ChartBuilder
+from tests.privacy.generators.corrections import corrections
 from tests.privacy.generators.script import Script
 from tests.privacy.generators.ward_requests import WardRequests
 from tests.privacy.oracle import queries, steps
@@ -42,6 +43,8 @@ def generate_ward(mode: str, seed: int) -> Case:
     ward.prepare()
     for _ in range(6 if settings.mode == "overlay" else 3):
         ward.episode()
+    if settings.mode == "overlay":
+        ward.correct(Random(f"corrections {seed}"))
     ward.finish()
     return Case(start, tuple(script.steps), seed, mode)
 
@@ -123,6 +126,12 @@ class _Ward:
             self._do(steps.Fail(None))
             self._requests.probe(self.reader, self.chart, 0)
         self._reopen()
+
+    def correct(self, random: Random) -> None:
+        """Update results so that their labels or references change, and again once the writer may see them all."""
+        self._script.steps += corrections(random, self._state, random.choice(TEAM), "ann")
+        self._do(self._grant("bob", reader=OURS, labels=None), steps.Wait(_SECOND_S))
+        self._script.steps += corrections(random, self._state, random.choice(TEAM), "bob")
 
     def finish(self) -> None:
         """Perhaps lose the nodes for longer than a copy lasts, or repeat a refused request beyond the quota."""

@@ -238,6 +238,7 @@ class Conversation:
             return record, (*self._creating(query), headers)
         old = self._installation.state.current.get(record.name, record)
         record, version = replace(old, version=old.version + 1), old.version - (query.flaw == "old version")
+        record = replace(record, links=(*old.links, *query.new_links), label=old.label or query.new_label)
         if query.how != "put without version" or query.is_conditional:  # Then no match creates nothing.
             headers["if-match"] = f'W/"{self._installation.version_id(old.id, version, old.site)}"'
         other = next((one.id for one in self._installation.state.charts if one.id != record.chart), "nobody")
@@ -273,7 +274,7 @@ class Conversation:
             parts = {"type": "replace", "path": f"{record.type}.text.`div`", "value": body["text"]["div"]}
             operation = {"name": "operation", "part": [{"name": x, "valueString": y} for x, y in parts.items()]}
             return "PATCH", target, {"resourceType": "Parameters", "parameter": [operation]}
-        if query.how == "put without version":
+        if query.how in ("put without version", "put by etag"):
             body["meta"] = {name: value for name, value in body["meta"].items() if name != "versionId"}
         return "PUT", target, body
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
-from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.records import Link, Record
 
 Parameters: TypeAlias = tuple[tuple[str, str], ...]
 INCLUDES = {
@@ -162,16 +162,20 @@ class Create:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Store the next version of a record, with the same labels and references, or delete the record."""
+    """Store the next version of a record, or delete the record."""
 
     record: Record
     prefer: str | None = None
     in_transaction: bool = False
-    how: Literal["put", "put without version", "json patch", "fhirpath patch", "delete"] = "put"
+    how: Literal["put", "put without version", "put by etag", "json patch", "fhirpath patch", "delete"] = "put"
+    """A plain put names the version in `If-Match` and in the body, and one by ETag only in the header."""
     flaw: Literal["no label", "old version", "other patient"] | None = None
     """A feed sends no labels, which must then be kept. The other flaws must be refused."""
     is_conditional: bool = False
     """Whether it names the record by its number, and not by its id."""
+    new_links: tuple[Link, ...] = ()
+    """References that no earlier version has. Only a put adds them, or a label."""
+    new_label: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

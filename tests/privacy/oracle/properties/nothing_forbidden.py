@@ -116,7 +116,7 @@ def _touched(exchange: Exchange) -> list[str]:
     """Return the records that the writer must be allowed to see."""
     query = exchange.query
     if isinstance(query, queries.Update):
-        return [query.record.name]
+        return [query.record.name, *(one.target for one in query.new_links)]
     found = [one.name for one in exchange.state.current.values() if one.number == query.unless]
     if query.record.type == "Binary":  # A file names its patient as every record does.
         return [one for one in query.record.targets() if not one.startswith("Patient/")]

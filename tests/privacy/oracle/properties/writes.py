@@ -56,7 +56,8 @@ def _is_due(judge: Judge, exchange: Exchange) -> bool:
         is_plain = not (query.unless or query.is_by_put or query.refers_by_search or query.file)
         needed = record.targets()
     else:
-        is_plain, needed = query.how != "delete" and not query.is_conditional, [record.name]
+        is_plain = query.how != "delete" and not query.is_conditional
+        needed = [record.name, *(one.target for one in query.new_links)]
     is_plain &= record.type == "Observation" and all(one.by == "id" for one in record.links) and not query.prefer
     return is_plain and all(
         one.is_let_in(caller)
