@@ -15,8 +15,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import fmean, median
@@ -39,7 +39,15 @@ RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "fee70294"}
 _PARTS = ("gateway", "vault service", "four nodes")
 _REST_S = {"overlay": 0.5, "vault": 2.5}
 """How long the stores must be unchanged. Validators report their key releases after two seconds."""
-_IDLE_S, _IN_A_ROW = 4.0, 10
+_IN_A_ROW = 10
+
+
+@dataclass(frozen=True)
+class Period:
+    """A stretch of time, and the CPU milliseconds that each of `_PARTS` has used in it."""
+
+    seconds: float
+    cpu_ms: Sequence[float]
 
 
 @dataclass
@@ -52,11 +60,10 @@ class Contender:
     tokens: Sequence[str]
     pids: Sequence[Sequence[int]]
     """The processes of each of `_PARTS`."""
-    idle: Sequence[float] = (0, 0, 0)
-    """CPU milliseconds per second at rest."""
-    openings: list[Sequence[float]] = field(default_factory=list)
-    """CPU milliseconds of each opening."""
-    closing_ms: float = 0
+    rests: list[Period] = field(default_factory=list)
+    """While the other side opens its charts. A single short sample of the idle cost would err by more than a read."""
+    openings: list[Period] = field(default_factory=list)
+    closings: list[Period] = field(default_factory=list)
     transactions: list[int] = field(default_factory=list)
     """Of each opening that showed no sensitive record."""
     added_ms: list[float] = field(default_factory=list)
@@ -64,14 +71,24 @@ class Contender:
     @property
     def read_ms(self) -> list[float]:
         """CPU milliseconds per read: of each part, and of the nodes at the end."""
-        return [
-            total / len(self.openings) / SEARCHES
-            for total in (*map(sum, zip(*self.openings, strict=True)), self.closing_ms)
-        ]
+        totals = (*(self._busy_ms(self.openings, part) for part in range(3)), self._busy_ms(self.closings, 2))
+        return [total / len(self.openings) / SEARCHES for total in totals]
 
-    def cpu_ms(self, part: int) -> float:
-        """Read a clock that stands still while this part is at rest."""
-        return 1000 * exact_cpu_s(self.pids[part]) - self.idle[part] * time.monotonic()
+    @property
+    def idle(self) -> list[float]:
+        """CPU milliseconds per second at rest, of each part."""
+        return [median(one.cpu_ms[part] / one.seconds for one in self.rests) for part in range(3)]
+
+    def _busy_ms(self, periods: Sequence[Period], part: int) -> float:
+        return sum(one.cpu_ms[part] - self.idle[part] * one.seconds for one in periods)
+
+    @contextmanager
+    def measuring(self, periods: list[Period]) -> Iterator[None]:
+        """Add the enclosed period to a list."""
+        before, began_s = [*map(exact_cpu_s, self.pids)], time.monotonic()
+        yield
+        used = [1000 * (exact_cpu_s(pids) - early) for pids, early in zip(self.pids, before, strict=True)]
+        periods.append(Period(time.monotonic() - began_s, used))
 
     async def rest(self, seconds: float) -> None:
         """Wait until no node has written to its stores for this long."""
@@ -80,21 +97,18 @@ class Contender:
             await trio.sleep(seconds)
 
     async def warm_up(self, patient: str) -> None:
-        """Sign everybody in by opening a chart that is not measured, and then measure the cost of doing nothing."""
+        """Sign everybody in by opening a chart that is not measured."""
         for token in self.tokens:
             await open_chart(self.base, token, patient)
         await self.rest(3)
-        before, began_s = [self.cpu_ms(part) for part in range(3)], time.monotonic()
-        await trio.sleep(_IDLE_S)
-        self.idle = [(self.cpu_ms(part) - early) / (time.monotonic() - began_s) for part, early in enumerate(before)]
 
     async def open(self, doctor: int, patient: str, sensitive: set[str], rest_s: float) -> list[str]:
         """Measure one opening, and return the records that it showed."""
-        executed, before = await self._executed(), [self.cpu_ms(part) for part in range(3)]
-        shown = records_in(await open_chart(self.base, self.tokens[doctor], patient))
-        await trio.sleep(1)  # The gateway delivers its access details once a second.
-        await self.rest(rest_s)
-        self.openings.append([self.cpu_ms(part) - early for part, early in enumerate(before)])
+        executed = await self._executed()
+        with self.measuring(self.openings):
+            shown = records_in(await open_chart(self.base, self.tokens[doctor], patient))
+            await trio.sleep(1)  # The gateway delivers its access details once a second.
+            await self.rest(rest_s)
         if sensitive.isdisjoint(shown):
             self.transactions.append(await self._executed() - executed)
         return shown
@@ -110,10 +124,10 @@ class Contender:
 
     async def close(self) -> None:
         """Stop the gateway, which closes its leases, and measure what that costs the nodes."""
-        before = self.cpu_ms(2)
-        os.kill(self.pids[0][0], signal.SIGTERM)
-        await self.rest(3)
-        self.closing_ms = self.cpu_ms(2) - before
+        gateway, self.pids = self.pids[0][0], [(), *self.pids[1:]]
+        with self.measuring(self.closings):
+            os.kill(gateway, signal.SIGTERM)
+            await self.rest(3)
 
     async def _executed(self) -> int:
         assert self.process.stdin is not None
@@ -210,7 +224,10 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 show.step(f"opening chart {number} of {len(patients)}")
                 sensitive = sensitive_in(charts[patient])
                 for doctor in range(2):
-                    shown = [await one.open(doctor, patient, sensitive, _REST_S[given.mode]) for one in (old, new)]
+                    shown = []
+                    for one, other in (old, new), (new, old):
+                        with other.measuring(other.rests):
+                            shown.append(await one.open(doctor, patient, sensitive, _REST_S[given.mode]))
                     _require_alike(shown[0], shown[1], sensitive, visits.get(patient))
                     records += len(shown[0])
             show.step("timing single searches")
