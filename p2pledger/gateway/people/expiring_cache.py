@@ -31,3 +31,7 @@ class ExpiringCache(Generic[K, V]):
         until_ms, found = await self._flights.run(key, ask)
         self._values[key] = until_ms, found
         return found
+
+    def forget(self, key: K) -> None:
+        """Drop a value that is known to be outdated."""
+        self._values.pop(key, None)

@@ -257,6 +257,7 @@ class StaffReaders:
             listing = await (_at_older_service(keys, enrol) if listed is None else self._in_line(keys, listed, enrol))
         except Rejected as error:
             self._last_listings.pop(caller.subject, None)
+            self._listings.forget((caller.subject, self._revision))  # The journal's sender may be the first to hear.
             if error.code in (Code.E_ROLE, Code.E_SUSPENDED):
                 raise RequestError(NOT_ENROLLED if error.code is Code.E_ROLE else SUSPENDED) from error
             raise

@@ -1,0 +1,57 @@
+"""Races that the privacy test has met by chance, and that are forced here."""
+
+import pytest
+import trio
+
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.people.staff_readers import StaffReaders
+from tests.privacy.harness.installation import Installation
+from tests.privacy.harness.play import play
+from tests.privacy.oracle.consents import Consent
+from tests.privacy.oracle.queries import Search
+from tests.privacy.oracle.readers import Caller
+from tests.privacy.oracle.records import OURS, Chart, Record
+from tests.privacy.oracle.state import Settings, State
+from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Wait
+
+pytestmark = pytest.mark.slow
+_RESULTS = (
+    Record("Observation", "rec001x", "ann", day="2024-06-01"),
+    Record("Observation", "rec002x", "ann", day="2024-06-01", label="PSY"),
+)
+_START = State(
+    Settings(policy="basic-normal"), (Chart("ann", OURS, "ann"),), (Record("Patient", "ann", "ann"), *_RESULTS)
+)
+_SEARCH = Ask(Caller("dr-weber"), Search("Observation", "ann"))
+
+
+def test_no_record_is_dropped_if_only_one_of_an_answers_two_nonces_was_used(monkeypatch):
+    next_nonces, given = Decisions._nonces, []
+
+    async def with_one_used(*arguments):
+        given.append(await next_nonces(*arguments))
+        return [given[1][0], given[0][1]] if len(given) == 2 else given[-1]
+
+    monkeypatch.setattr(Decisions, "_nonces", with_one_used)
+    steps = Grant(Consent(1, "ann", reader=OURS, labels=None)), _SEARCH, _SEARCH
+    assert [{*one.shown} for one in play(Case(_START, steps)).exchanges] == [{*_RESULTS}] * 2
+    assert [*map(len, given)] == [2, 2, 1]
+
+
+def test_a_departure_holds_if_the_journals_sender_is_the_first_to_hear_of_it(monkeypatch):
+    member, apply, signed_in = StaffReaders.member, Installation.apply, []
+
+    async def noting_caller(staff, caller):
+        signed_in.append((staff, caller))
+        return await member(staff, caller)
+
+    async def asking_like_the_sender(installation, change):
+        await apply(installation, change)
+        if isinstance(change, Depart):
+            await trio.sleep(1)
+            await StaffReaders.is_waiting(*signed_in[0])
+
+    monkeypatch.setattr(StaffReaders, "member", noting_caller)
+    monkeypatch.setattr(Installation, "apply", asking_like_the_sender)
+    steps = _SEARCH, Depart("dr-weber"), Wait(3), Fail("custodian"), Wait(2), _SEARCH
+    assert [one.status for one in play(Case(_START, steps)).exchanges] == [200, 503]
