@@ -45,6 +45,7 @@ def generate_ward(mode: str, seed: int) -> Case:
         ward.episode()
     if settings.mode == "overlay":
         ward.correct(Random(f"corrections {seed}"))
+        ward.merge_in_outage(Random(f"merge {seed}"))
     ward.finish()
     return Case(start, tuple(script.steps), seed, mode)
 
@@ -132,6 +133,19 @@ class _Ward:
         self._script.steps += corrections(random, self._state, random.choice(TEAM), "ann")
         self._do(self._grant("bob", reader=OURS, labels=None), steps.Wait(_SECOND_S))
         self._script.steps += corrections(random, self._state, random.choice(TEAM), "bob")
+
+    def merge_in_outage(self, random: Random) -> None:
+        """Link a duplicate who has said no, while the chain cannot record that, so that only the services know."""
+        if self._state.merges or random.random() < 0.5:
+            return
+        reader, how = random.choice(TEAM), random.choice(["links", "duplicate's link"])
+        asks = [steps.Ask(Caller(reader), queries.Search("Observation", one)) for one in ("ann", None)]
+        self._script.steps += asks[: random.randrange(2)]
+        self._do(self._grant("twin", "block", random.choice([reader, OURS]), ()), steps.Wait(_SECOND_S))
+        self._do(steps.Fail(random.choice(["quorum", "all nodes"])))
+        self._do(steps.Join(Merge(next(self._numbers), "ann", "twin", how)), steps.Wait(_SECOND_S))
+        self._script.steps += random.sample(asks, 2)
+        self._do(steps.Fail(None))
 
     def finish(self) -> None:
         """Perhaps lose the nodes for longer than a copy lasts, or repeat a refused request beyond the quota."""
