@@ -6,7 +6,7 @@ from typing import Any, get_args
 
 import pytest
 
-from p2pledger.health.consent.purposes import PARENTS, STOPS, Purpose, covers
+from p2pledger.health.consent.purposes import PARENTS, STOPS, Purpose, covers, objected_to
 
 SHIPPED = Path(__file__).parent / "fixtures" / "CodeSystem-v3-ActReason.json"
 
@@ -53,3 +53,9 @@ def test_a_code_covers_itself_and_what_is_below_it() -> None:
                 assert _plain_is_a(granted, asked)
             elif _plain_is_a(granted, asked):
                 assert STOPS & {asked, PARENTS[asked]}, (granted, asked)
+
+
+def test_an_objection_to_treatment_names_emergency_treatment_once() -> None:
+    assert objected_to(["HRESCH", "TREAT"]) == ("HRESCH", "TREAT", "ETREAT")
+    assert objected_to(["ETREAT", "TREAT"]) == ("ETREAT", "TREAT")
+    assert objected_to(["HRESCH"]) == ("HRESCH",)
