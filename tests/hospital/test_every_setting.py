@@ -126,6 +126,9 @@ class Trial:
             return self._restart("vault") if str(knob) in NAMING else done.stderr
         assert str(knob) not in NAMING
         derived = [name for name in ("gateway", "portal") if self.files[name].read_bytes() != self.original[name]]
+        if self.settings("config")["staff"].get("own_process"):  # The operator then runs the consoles.
+            self.city.commands["staff"] = ["portal", "staff", "serve", "--home", self.city.home]
+            derived.append("staff")
         return self._restart(*["node"] * is_nodes, "vault", *derived)
 
     def _change_flag(self, knob):
@@ -161,6 +164,8 @@ class Trial:
             return log
         settings, is_first = city.settings, "--instance" not in city.commands[name]
         inside = [one for one in SECTIONS.values() if one not in self.commands and name == "vault" and is_first]
+        if "staff" in inside and settings["staff"].get("own_process"):
+            inside.remove("staff")
         return all(_listens(settings[one]["listen"]) for one in ("client" if name == "node" else name, *inside))
 
     # Looking
