@@ -94,6 +94,16 @@
       {#if hasUnknownReaders}<p class="soft small">{consentWords.now.unnamed(patient.house.name)}</p>{/if}
     {/if}
   </div>
+  {#if closings.length}
+    <fieldset>
+      <legend>{told.close}</legend>
+      {#each closings as { key, label } (key)}<label><input type="checkbox" bind:checked={ticked[key]} /> {label}</label>{/each}
+    </fieldset>
+    {#if choices.isRestricting}<p class="soft small">{consentWords.restrict.public}</p>{/if}
+  {/if}
+{/snippet}
+
+{#snippet restrictions()}
   {#if obstacles.length}
     <fieldset>
       <legend>{told.obstacles}</legend>
@@ -107,21 +117,16 @@
       {/each}
     </fieldset>
   {/if}
-  {#if closings.length}
-    <fieldset>
-      <legend>{told.close}</legend>
-      {#each closings as { key, label } (key)}<label><input type="checkbox" bind:checked={ticked[key]} /> {label}</label>{/each}
-    </fieldset>
-    {#if choices.isRestricting}<p class="soft small">{consentWords.restrict.public}</p>{/if}
-  {/if}
 {/snippet}
 
-{#if isBrief && !obstacles.length && !plain.value?.emergency}
+{#if isBrief && !plain.value?.emergency}
   <details aria-busy={result.isBusy}><summary>{told.title} <At person={names.person} {patient} /></summary>{@render effect()}</details>
+  {@render restrictions()}
 {:else}
   <section class="card" aria-busy={result.isBusy}>
     <p class="row"><strong>{told.title}</strong> <At person={names.person} {patient} /></p>
     {@render effect()}
+    {@render restrictions()}
   </section>
 {/if}
 
