@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
@@ -97,7 +98,7 @@ def _sample(info: Any) -> Any:
         case msgspec.inspect.BytesType():
             return b"\x07" * max(info.min_length or 0, 3 if info.max_length is None else min(3, info.max_length))
         case msgspec.inspect.StrType():
-            return "text"
+            return next(text for text in ("text", "1980-01-31") if re.search(info.pattern or "", text))
         case msgspec.inspect.BoolType():
             return True
         case msgspec.inspect.NoneType():
