@@ -67,6 +67,8 @@ _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 _FOR_ALL_TYPES = ("_id", "_lastUpdated")
 _ALL_SCOPES = Scopes.parse("user/*.rs")
 _DUPLICATE = "This patient is merged with another Patient, whose records are not included."
+_NOT_SEARCHED = "not searched yet"
+"""Marks the note of an offer that only puts a proxy's search into the patient's log."""
 _NO_DIRECTORY = "Records that the results refer to could not be read."
 
 
@@ -156,6 +158,9 @@ class MemberRequests:
         chart = await PatientChart.of(self.directory, ask.search.pid, kind)
         if not (requester.is_proxy or chart.is_open_to(requester)):
             return chart.nothing(requester)
+        if requester.is_proxy and _has_filters(ask) and not ask.search.note:
+            # An offer reveals how many records match, so the chain must log the search before it is run.
+            return replace(chart.nothing(requester), warnings=(_NOT_SEARCHED,))
         results = await self._results(ask)
         lookup = await self.labeller.begin(results.patient, [one.item for one in results.records], requester.purpose)
         prediction = await chart.predict(requester, lookup)
@@ -240,7 +245,7 @@ class MemberRequests:
         for access_id, statement in search.slips:
             with suppress(Rejected):  # The reason does not match its commitment on the chain.
                 await self.directory.custodian.keep_slip(access_id, statement)
-        if len(accepted) < len(note.offer.parts):
+        if len(accepted) < len(note.offer.parts) or name_hash(search.pid, _NOT_SEARCHED) in note.listed:
             return None
         results, listed = await self._results(ask), set(note.listed)
         allowed = {one for part in note.offer.parts for one in part.items}
@@ -329,6 +334,11 @@ def _is_for_file(ask: AskChart) -> bool:
     search = ask.search
     is_plain = (ask.sort, ask.names, search.start, search.count) == (None, None, 0, None)
     return is_plain and search.types == ("Binary",) and [name for name, _ in search.parameters] == ["_id"]
+
+
+def _has_filters(ask: AskChart) -> bool:
+    """Return whether a search selects records by what they say."""
+    return any(name not in ("_id", "_sort") for name, _ in ask.search.parameters)
 
 
 def _part(ask: AskChart) -> Slice:

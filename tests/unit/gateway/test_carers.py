@@ -40,24 +40,32 @@ async def test_a_proxy_reads_within_her_powers_and_only_while_she_has_them(
             signed = sign_request(AskChart(search), carer.signing, chain)
             return await gateway.post(CHART_PATH, {"Content-Type": OCTETS}, signed)
 
-        async def reads(pid: bytes = child.did) -> list[str] | int:
-            search = AskRecords(
-                child.organisation, carer.account, pid, "PWATRNY", place.chain.now_ms, ("Observation",), ()
-            )
-            status, body = await post(search)
-            if status != 200:
-                return status
-            offer, key = decode(ChartOffer, body, 2**20).offer, carer.box.public
-            for one in offer.requests:
-                proof = carer.signing.sign(pop_bytes(chain, key, one.access_id, one.scope_commit))
-                place.submit(carer, replace(one, reader_eph_x25519=key, pop=proof))
-            sealed = decode(SealedPage, (await post(replace(search, note=offer.note)))[1], 2**20)
+        offers = list[tuple[int, list[tuple[int, object]]]]()
+
+        async def reads(pid: bytes = child.did, **filters: str) -> list[str] | int:
+            asking = child.organisation, carer.account, pid, "PWATRNY", place.chain.now_ms
+            search, key = AskRecords(*asking, ("Observation",), (*filters.items(),)), carer.box.public
+            offers.clear()
+            for _ in range(2 if filters else 1):
+                status, body = await post(search)
+                if status != 200:
+                    return status
+                offer = decode(ChartOffer, body, 2**20).offer
+                offers.append((len(offer.note), [(one.n_records, one.labels) for one in offer.requests]))
+                search = replace(search, note=offer.note)
+                for one in offer.requests:
+                    proof = carer.signing.sign(pop_bytes(chain, key, one.access_id, one.scope_commit))
+                    place.submit(carer, replace(one, reader_eph_x25519=key, pop=proof))
+            sealed = decode(SealedPage, (await post(search))[1], 2**20)
             page = decode(ChartPage, carer.box.open(sealed.data), 2**20).page
             return sorted(json.loads(one)["id"] for one in page.items)
 
         assert await reads() == 403
         place.submit(child, ProxyGrant(child.did, carer.did, "attorney", ("read",), 0, FOREVER_MS, DEED))
         assert (await reads(), await reads(place.people["bob"].did)) == (["pulse", "virus"], 403)
+        hit, unlogged = await reads(code="8867-4"), offers[0]
+        assert (hit, await reads(code="none")) == (["pulse", "virus"], [])
+        assert offers[0] == unlogged, "until her log has the search, a hit must look like a miss"
         place.submit(child, ProxyLimit(child.did, carer.did, "withheld"))
         assert await reads() == ["pulse"]
         place.submit(child, ProxyRevoke(child.did, carer.did))
