@@ -76,6 +76,11 @@ class ReaderDirectory:
             raise Rejected(Code.E_NOT_FOUND, f"the chain has no access {access_id.hex()}")
         return decode_access(data).request
 
+    async def has_cosigned(self, colleague: AccountKey, access_id: bytes) -> bool:
+        """Return whether the chain has a colleague's signature on an access."""
+        data = await self.ledger().current(state_keys.access(access_id))
+        return data is not None and colleague in decode_access(data).cosigners
+
     async def credentials(self, did: bytes) -> list[Credential]:
         """Return a person's currently valid credentials."""
         chain, asked = await copied_chain(self.ledger()), Overlay(NOTHING)

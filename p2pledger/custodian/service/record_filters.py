@@ -116,7 +116,9 @@ class RecordFilters:
         if not is_its_scope or not {*request.wanted} <= {*request.scope}:
             raise Rejected(Code.E_SCOPE, f"the {len(request.wanted)} records must be in the access's scope")
         question = ListAllowed(Bytes16(access.organisation), request.pid, access.purpose)
-        listed = await self.lists.by_ref(reader, question, request.colleague)
+        colleague = request.colleague
+        is_cosigned = colleague is not None and await self.readers.has_cosigned(colleague, request.access_id)
+        listed = await self.lists.by_ref(reader, question, colleague if is_cosigned else None)
         compartments, labels, kind = {*access.compartments}, {*access.labels}, request.search.resource_type
         kinds = (one for one in {*listed.values()} if one.resource_type == kind)
         declared = {one for one in kinds if compartments >= {*one.compartments} and labels >= {*one.labels}}

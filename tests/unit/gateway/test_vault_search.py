@@ -74,6 +74,9 @@ async def test_only_what_the_reader_may_open_is_searched(vault, monkeypatch):
             await filters.answer(reader.account, wrong)
     with pytest.raises(Rejected, match="E_ROLE"):
         await filters.answer(STRANGER.public, request)
+    listings = spy(monkeypatch, filters.lists, "by_ref")
+    await filters.answer(reader.account, replace(request, colleague=STRANGER.public))
+    assert [colleague for *_, colleague in listings] == [None], "a colleague who has not signed opens nothing"
     monkeypatch.setattr(stored, "withheld", lambda: frozenset({str(request.wanted[0])}))
     reply = await filters.answer(reader.account, request)
     assert (len(reply.matches), reply.unsearched) == (5, request.wanted[:1])
