@@ -61,7 +61,7 @@ class VitalsService:
     collector: Collector
     every_s: float = MINUTE_MS / 1000
     allowed: AllowedSenders = field(default_factory=AllowedSenders, kw_only=True)
-    _strangers: _Refusals = field(default_factory=_Refusals)
+    _strangers: _Refusals = field(default_factory=_Refusals, init=False)
     _senders: list[_Sender] = field(default_factory=list)
     _waiting: list[Sample] = field(default_factory=list)
     _refused: _Refusals = field(default_factory=_Refusals)
