@@ -365,7 +365,8 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         )
         fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
-        running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender, patient
+        serving = own_records.upstream if isinstance(own_records, OverlayReader) else upstream
+        running = fhir, directory, ledger, journal, decisions, serving, registry, exports, sender, patient
         check_s = config.limits.check_s
         yield RunningGateway(
             *running, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy, rules=rules

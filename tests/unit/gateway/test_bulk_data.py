@@ -218,7 +218,7 @@ async def test_a_chart_is_exported_in_batches_whatever_the_limit_of_a_search(
     names = [f"pulse-{number:02}" for number in range(20)]
     place.patient("ann", *map(observation, names))
     place.consent("ann")
-    assert (await place.get("Observation?patient=ann")).status_code == 400
+    assert (await place.get("Observation?patient=ann&_summary=count")).status_code == 400
     files = (await manifest_of(place, "Patient/ann/$export?_type=Observation"))["output"]
     assert ([one["count"] for one in files], await ids_in(place, files)) == ([7, 7, 6], names)
 
