@@ -217,7 +217,7 @@ async def test_the_glass_cannot_be_broken_for_everybody_with_a_name(place: Place
 
 @pytest.mark.slow
 async def test_conditional_requests_are_obeyed(place: Place) -> None:
-    """A conditional create matches only what its writer may see, and is refused if its retry could not."""
+    """A conditional create is refused if it matches only a hidden record, or if its retry would."""
     place.patient("ann")
     result = {**observation("x", identifier=[{"system": "urn:lab", "value": "7"}]), **ANN}
     once = {"If-None-Exist": "identifier=urn:lab|7", "Prefer": "return=representation"}
@@ -225,9 +225,11 @@ async def test_conditional_requests_are_obeyed(place: Place) -> None:
     place.consent("ann")
     assert (await send(place, "POST", "Observation", {**result, **HIV}, **once)).status_code == 403
     place.behind.put({**result, "id": "virus", **HIV})
+    assert (await send(place, "POST", "Observation", result, **once)).status_code == 409
+    result["identifier"], once["If-None-Exist"] = [{"system": "urn:lab", "value": "8"}], "identifier=urn:lab|8"
     first, second = [await send(place, "POST", "Observation", result, **once) for _ in range(2)]
     assert (first.status_code, second.status_code, first.json()) == (201, 200, second.json())
-    entry = {"resource": result, "request": {"method": "POST", "url": "Observation", "ifNoneExist": "identifier=7"}}
+    entry = {"resource": result, "request": {"method": "POST", "url": "Observation", "ifNoneExist": "identifier=8"}}
     batch = await send(place, "POST", "", {"resourceType": "Bundle", "type": "batch", "entry": [entry]})
     assert batch.json()["entry"][0]["response"]["status"] == "200"
     assert sum(kind == "Observation" for kind, _ in place.behind.records) == 2
