@@ -93,12 +93,13 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
             if about is not None:
                 place.behind.put(about)
             who = own if about is None else headers
-            element = "/status" if kind == "Slot" else "/language"  # By default, a slot can only be booked.
+            # By default, a slot can only be booked.
+            element, value = ("/status", "busy") if kind == "Slot" else ("/language", "en")
             found = await place.http.request(
                 method,
                 f"{place.url}/{path}",
                 headers={**who, "If-Match": 'W/"1"', "Accept": FHIR_JSON, "Content-Type": FHIR_JSON},
-                content=json.dumps([{"op": "add", "path": element, "value": "en"}] if code == "patch" else about),
+                content=json.dumps([{"op": "add", "path": element, "value": value}] if code == "patch" else about),
             )
             if code not in listed:
                 assert found.status_code == 405, (kind, code, found.text)
