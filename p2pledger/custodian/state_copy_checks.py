@@ -16,7 +16,6 @@ from p2pledger.judge.sampling import differing_rows
 from p2pledger.judge.state_copy import FOLDER, LOCK
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import LockBusy
 from p2pledger.store.file_locks import FileLocks
 from p2pledger.store.keys import StoreKeys
 
@@ -50,7 +49,7 @@ class CopyCheck:
 
     async def _copy(self, path: Path, keys: StoreKeys) -> None:
         try:
-            if not await _is_followed(path):
+            if not FileLocks(path).is_held(LOCK):  # A stopped service's copy is checked by its node at the next start.
                 return
             with closing(CopyFile(path, keys, "ro")) as file:
                 progress = file.progress
@@ -88,12 +87,3 @@ class CopyCheck:
             self.health.summary[f"state copy {path.stem}"] = (
                 f"{path.stat().st_size / 2**20:.1f} MiB, {count} rows proven"
             )
-
-
-async def _is_followed(path: Path) -> bool:
-    """Return whether a service has the copy open. That of a stopped one is checked by its node at the next start."""
-    try:
-        async with FileLocks(path).hold(LOCK, wait_s=0):
-            return False
-    except LockBusy:
-        return True

@@ -24,8 +24,24 @@ class FileLocks(Locks):
         super().__init__()
         self._folder = lock_folder(database)
 
+    def is_held(self, kind: str, name: bytes = b"") -> bool:
+        """Return whether somebody holds a lock. This writes nothing, so it works in another service's folder."""
+        try:
+            with self._path(kind, name).open("rb") as file:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            raise StoreError(f"cannot read a lock file in {self._folder}: {error.strerror}") from error
+        return False
+
+    def _path(self, kind: str, name: bytes) -> Path:
+        return self._folder / sha256(encode((kind, name)))[:16].hex()
+
     async def _try(self, kind: str, name: bytes) -> AbstractAsyncContextManager[None] | None:
-        path = self._folder / sha256(encode((kind, name)))[:16].hex()
+        path = self._path(kind, name)
         descriptor = _try_lock(path)
         return None if descriptor is None else _holding(path, descriptor)
 

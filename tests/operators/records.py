@@ -69,7 +69,7 @@ class Records:
         self._to_laptop(f"{name}.index")
 
     def decide_erasure(self, name, host):
-        """Let the chain list a record as erased, but leave it in the vault and its backups, as a restore can."""
+        """Request and accept a record's erasure, and leave the rest to the vault services."""
         desk, record = _Desk(host), f"{self._batches[name]}/0"
         self._to_laptop("ann.wallet")
         asked = self._laptop.succeed(

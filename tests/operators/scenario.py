@@ -1,6 +1,7 @@
 """Four members found a consortium. City Hospital stores records, loses its site, is restored, and moves."""
 
 import compileall
+import json
 import os
 import shutil
 import ssl
@@ -122,7 +123,7 @@ def follow_the_guides(region):
     restore_vault_alone(city)
     for operator in (city, others[0]):
         procedures.await_doctor(operator)
-    repeat_erasure(city, records)
+    erase_across_a_restart(city, records)
 
 
 def found(city, others):
@@ -205,19 +206,25 @@ def restore_vault_alone(city):
     assert vault_of(city) == stored
 
 
-def repeat_erasure(city, records):
+def erase_across_a_restart(city, records):
     """The vault service, confined by its unit, must replace the backups and their keys at the other site."""
     host = city.host
 
     def files():
         return {*host.path("/mnt/backup").rglob("*.p2pb")}, {*host.path("/mnt/other-site/keys").iterdir()}
 
+    def is_certified():
+        (erasure,) = json.loads(host.succeed("p2pledger erase status --output json"))
+        return erasure["missing"] == []
+
     before, log = files(), host.path("/run/units/p2pledger-vault.service.log")
     records.decide_erasure(LATE, host)
     host.succeed("systemctl restart p2pledger-vault")
-    until(lambda: "erasures_repeated" in log.read_text(), "the vault service repeats the erasure")
+    until(is_certified, "both holders certify the erasure")
     for old, new in zip(before, files(), strict=True):
         assert old - new and new - old, log.read_text()[-1500:]
+    until(lambda: "an erasure has made the vault" in log.read_text(), "its doctor asks for a new off-site copy")
+    assert "state-copies" not in log.read_text(), "the unit may only read the gateway's folder"
 
 
 def vault_of(operator):

@@ -182,3 +182,11 @@ class TestOnAServer:
             os.kill(child.pid, signal.SIGCONT)
             assert has_succeeded(child)
         assert store.count("cards") == 0
+
+
+async def test_asking_whether_a_file_lock_is_held_writes_nothing(tmp_path):
+    holder, watcher = FileLocks(tmp_path / "db"), FileLocks(tmp_path / "db")
+    assert not watcher.is_held("copy") and not [*tmp_path.iterdir()]
+    async with holder.hold("copy"):
+        assert watcher.is_held("copy") and not watcher.is_held("other")
+    assert not watcher.is_held("copy")
