@@ -214,8 +214,8 @@ def erase_across_a_restart(city, records):
         return {*host.path("/mnt/backup").rglob("*.p2pb")}, {*host.path("/mnt/other-site/keys").iterdir()}
 
     def is_certified():
-        (erasure,) = json.loads(host.succeed("p2pledger erase status --output json"))
-        return erasure["missing"] == []
+        """The list has only unfinished erasures."""
+        return json.loads(host.succeed("p2pledger erase status --output json")) == []
 
     before, log = files(), host.path("/run/units/p2pledger-vault.service.log")
     records.decide_erasure(LATE, host)
