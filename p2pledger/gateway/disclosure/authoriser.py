@@ -236,10 +236,11 @@ class Authoriser:
             if leased is not None:
                 return leased
         began, asked = trio.current_time(), WantedRecords(index, rules.plan(visit.requester, index))
+        was_degraded = self.decisions.is_degraded
         outcome = await self.accesses.decide(visit.requester, rules, asked, may_wait=query.may_wait)
         if outcome.is_repeated:  # It must take as long as the refusal of an unknown patient.
             await self.timing.wait()
-        else:
+        elif was_degraded or not self.decisions.is_degraded:  # No later decision waits out the chain's timeout again.
             self.timing.record(trio.current_time() - began)
         return outcome
 

@@ -36,6 +36,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.rules import KNOWN
+from p2pledger.state import tree
 from p2pledger.state.view import Writes
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.wallet.consents import revoke_consent
@@ -81,6 +82,7 @@ class Chain(HomesChain):
     """Executes each transaction at once, unless it has no quorum."""
 
     def __init__(self, homes: list[Home]) -> None:
+        self._nodes = tree.inner_nodes({}.get)
         super().__init__(homes)
         self.homes, self.has_quorum = homes, True
         self.on_written: list[Callable[[Height, Writes], None]] = []
@@ -106,6 +108,11 @@ class Chain(HomesChain):
         for note in self.on_written:
             note(self.executed, effects.writes)
         return effects
+
+    def _grow(self, writes: Writes) -> None:
+        """Keep the tree's inner nodes between blocks, as a node does, because loading them costs more than a block."""
+        self._nodes.note(writes)
+        self._tree |= self._nodes.settle(self._tree.get)[1]
 
     def tick(self) -> None:
         super().tick()
