@@ -3,7 +3,7 @@
 `web/src/staff/conversation.ts` is the other side.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, Protocol, TypeAlias, TypeVar
 
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import Confirmations
 from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.refusals import Refusals
 from p2pledger.portal.staff.vault_client import VaultSession
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.primitives.ids import AccountKey, Signature
@@ -48,6 +49,7 @@ class BrowserSigner:
     browser: BrowserConnection
     account: AccountKey
     confirmation: Confirmation | None = None
+    refusals: Refusals = field(default_factory=Refusals)
 
     async def hello(self, vault: VaultSession) -> Hello:
         """Return the proof with which a session's requests are made in the reader's name."""
@@ -70,13 +72,22 @@ class BrowserSigner:
             draft = draft.signed(wallet.account)
         elif self.confirmation is not None:
             draft = await self.confirmations.cosigned(self.confirmation, draft)
-        receipt = await self.employer.ledger().send(draft.transaction().data)
+        code = await self._decide(draft)
+        await self.browser.send("decided", code, words.decision(code).rpartition(": ")[2], Code(code).name)
+        return code == Code.OK
+
+    async def _decide(self, draft: Draft) -> int:
+        """Return the chain's decision about a signed request."""
+        ledger, (request,) = self.employer.ledger(), draft.operations
+        assert isinstance(request, AccessRequest)
+        if (repeated := await self.refusals.repeated(ledger, draft.body, request)) is not None:
+            return repeated
+        receipt = await ledger.send(draft.transaction().data)
         if receipt.code != Code.OK:
             raise Refused(Code(receipt.code))
-        decided = decision_of(receipt.executed)
-        why = words.decision(decided.decision).rpartition(": ")[2]
-        await self.browser.send("decided", decided.decision, why, Code(decided.decision).name)
-        return decided.is_allowed
+        code = decision_of(receipt.executed).decision
+        self.refusals.note(draft.body, request, code)
+        return code
 
 
 def signed_request(transaction: BrowserTransaction, drafted: AccessRequest, reader: AccountKey) -> Draft:

@@ -107,7 +107,9 @@ class MemberSearches:
         if custodian not in self.gateways:
             raise Outage("this server does not know its FHIR gateway; your operator names it in --member-gateway")
         confirmation = await self.requests.confirmation_for(person, form, form.pid)
-        signer = BrowserSigner(employer, self.requests.confirmations, browser, form.account, confirmation)
+        signer = BrowserSigner(
+            employer, self.requests.confirmations, browser, form.account, confirmation, self.requests.refusals
+        )
         gateway = self.gateways[custodian]
         status, body = await self._search(MemberGateway(gateway, signer), form, custodian)
         await browser.send("answer", status, body, gateway.base.rstrip("/"))

@@ -47,6 +47,7 @@ from p2pledger.portal.staff.errors import FactorNeeded, Outage, PassOnly
 from p2pledger.portal.staff.open_emergencies import Emergency, OpenEmergencies
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.own_notes import OwnNotes
+from p2pledger.portal.staff.refusals import Refusals
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import VaultSession, open_vault_session
 from p2pledger.primitives import limits
@@ -119,6 +120,7 @@ class RecordRequests:
     confirmations: Confirmations
     emergencies: OpenEmergencies
     notes: OwnNotes
+    refusals: Refusals = dataclasses.field(default_factory=Refusals)
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Handle one request from start to end. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
@@ -132,7 +134,7 @@ class RecordRequests:
         form = replace(form, windows=windows_within(role, form.windows))
         patient = await self.employer.patient(form.patient)
         confirmation = await self.confirmation_for(person, form, patient.did)
-        signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation)
+        signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation, self.refusals)
         # An older vault may hang up when it is asked for what it does not know, so each try needs a new session.
         for list_records in _LISTINGS:
             async with self.connect_to_vault(patient.organisation) as vault:
