@@ -7,6 +7,7 @@ import click
 from p2pledger.cli.access_log.gaps import require_whole
 from p2pledger.cli.common.connection import Connection, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
+from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.time_display import moment
 
@@ -47,6 +48,7 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
     own = connection.organisation()
     tables = open_tables(connection.home(), own.custodian)
     patients = list(dict.fromkeys(pids)) or _own_patients(connection, tables)
+    trace_read(connection.home(), pids)
 
     async def work(ledger: "LedgerClient") -> "tuple[list[Exposure], list[PartialLog]]":
         await ledger.update_epochs()

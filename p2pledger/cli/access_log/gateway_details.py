@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, Unav
 if TYPE_CHECKING:
     from p2pledger.audit.leases import CheckedLease
     from p2pledger.health.access.log import LogLine
+    from p2pledger.primitives.crypto import SigningKey
     from p2pledger.vault.details_wire import AccessDetail
 
 vault_option = click.option(
@@ -47,8 +48,9 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
 
     if connection.wallet_file is not None and vault is None:
         raise InvalidInput("specify the custodian's vault service, which has the details: --vault HOST:PORT=NAME")
-    lines = _proven_lines(connection, pid)  # The log comes first, so that the details cover all of its closes.
-    found = _as_stored(connection, connection.about(pid)[1], vault)
+    asking, patient = connection.about(pid)
+    lines = _proven_lines(connection, asking, patient)  # It comes first, so that the details cover all of its closes.
+    found = _as_stored(connection, patient, vault)
     leases = check_leases(lines, found)
     proven = {one for lease in leases if lease.proof == "proven" for one in lease.answers}
     # A later detail replaces an earlier one with its id, which must not make a proven one disappear.
@@ -58,7 +60,7 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
     if vault is None:
         _warn_of_restores(connection, since_ms or 0)
     else:
-        _warn_of_gaps(connection, connection.about(pid)[1], vault, since_ms or 0)
+        _warn_of_gaps(connection, patient, vault, since_ms or 0)
     _report(leases)
 
 
@@ -102,8 +104,7 @@ def _period(since_ms: int, until_ms: int) -> str:
     return f"between {moment(since_ms)} and {moment(until_ms)}" if since_ms else f"before {moment(until_ms)}"
 
 
-def _proven_lines(connection: Connection, pid: bytes | None) -> "tuple[LogLine, ...]":
-    asking, patient = connection.about(pid)
+def _proven_lines(connection: Connection, asking: "SigningKey", patient: bytes) -> "tuple[LogLine, ...]":
     try:
         return tuple(connection.ask(asking, lambda ledger: ledger.log(patient)).lines)
     except Unavailable as error:

@@ -7,6 +7,7 @@ import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.cli.common.values import CursorValue, Hex
 from p2pledger.primitives.errors import InvalidInput
 
@@ -57,6 +58,8 @@ def watch(
     founding, nodes, topics = connection.founding(), connection.nodes(), topics_of(kinds)
     signer, epochs = connection.signer(), connection.epochs()
     session = replace(connection.session, form="jsonl") if as_json else connection.session
+    if connection.wallet_file is None:
+        trace_read(connection.home(), [] if pid is None else [pid])
     begin = start if start is not None else connection.ask(signer, _tip)
 
     async def main() -> None:

@@ -18,6 +18,7 @@ import click
 
 from p2pledger.cli.common import clock
 from p2pledger.cli.common.output import INDEXING, CommandContext, progress_lines, say, with_session
+from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
@@ -305,7 +306,7 @@ class Connection:
     def about(self, pid: bytes | None) -> "tuple[SigningKey, bytes]":
         """Return the key to sign with and the patient's id, which defaults to the wallet's owner.
 
-        Raise InvalidInput if an organisation does not specify the patient.
+        An organisation's read is listed for its privacy officers. Raise InvalidInput if it names no patient.
         """
         if self.wallet_file is not None:
             persona = self.persona()
@@ -314,7 +315,9 @@ class Connection:
             raise InvalidInput(
                 "specify the patient: organisations use --pid HEX, and patients use --wallet FILE and --at NAME"
             )
-        return self.organisation().account, pid
+        account = self.organisation().account
+        trace_read(self.home(), [pid])
+        return account, pid
 
     def anybody(self) -> "SigningKey":
         """Return a key for reading public data: the wallet's or the organisation's key, or else a throwaway key."""

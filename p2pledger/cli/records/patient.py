@@ -9,6 +9,7 @@ import click
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.cli.common.values import ACTOR_KINDS, DurationValue, Hex, Instant
 from p2pledger.cli.records.desk import DeskOptions, clerk_options, with_desk
 from p2pledger.cli.records.missing_patients import dismiss, enrol, missing
@@ -61,6 +62,7 @@ def show(options: DeskOptions, who: str) -> None:
     from p2pledger.custodian.people.directory import PatientDirectory
 
     pid, vault = options.patient(who).pid, home_vault(options.connection, options.connection.home())
+    trace_read(options.connection.home(), [pid])
 
     async def work(desk: "PatientDesk") -> dict[str, object]:
         status = await patient_status(desk.ledger, pid)

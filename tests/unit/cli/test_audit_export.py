@@ -6,6 +6,9 @@ import json
 
 import pytest
 
+from p2pledger.custodian.service.database import custodian_of, open_tables
+from p2pledger.custodian.service.staff_searches import StaffSearches
+from p2pledger.node.home.home import Home
 from tests.unit.cli.town import NAMES, run, said
 
 PART = "c3" * 16
@@ -55,6 +58,18 @@ def test_html_and_pdf_account_for_disclosures(town, papers):
     page = export(town, "html", "--card", papers[0]).read_text()
     assert NAMES[1] in page and "EXEMPT: treatment" in page and "42 CFR Part 2, consent" in page
     assert export(town, "pdf").read_bytes().startswith(b"%PDF-")
+
+
+def test_the_privacy_officers_see_what_is_read_with_the_organisations_key(town, papers, patient, monkeypatch):
+    monkeypatch.setenv("SUDO_USER", "operator")
+    home = Home.load(town.home(), {})
+    (tables := open_tables(home, custodian_of(home))).put("created", {b"": b""})
+    commands = [("audit", "log"), ("consent", "show"), ("audit", "details")]
+    for command in commands:
+        run(*command, *town.as_organisation(), "--pid", patient)
+    run("audit", "log", *town.as_person("patient.wallet"))
+    _, found = StaffSearches(tables).page("command line", bytes.fromhex(patient), slice(3))
+    assert [(one.name, *one.text.split()[-2:]) for one in found[::-1]] == [("operator", *one) for one in commands]
 
 
 def test_the_custodian_accounts_for_its_patient(town, papers, patient):
