@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Sequence
 
-from tests.privacy.campaign import LONG_RUN, run_seed
+from tests.privacy.campaign import LONG_RUN, run_seed, turn_of
 from tests.privacy.coverage import Coverage, untested_routes
 from tests.privacy.pairs import PairCounts
 from tests.privacy.report import describe_case, explain
@@ -33,9 +33,8 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--cpu-minutes", type=float, help="stop after this much CPU time")
     options = parser.parse_args(arguments)
     coverage, pairs = {mode: Coverage(mode) for mode in options.mode}, PairCounts()
-    # The modes take turns, so that a defect in the last one is not the last to be found.
     runs = [(mode, seed) for mode in options.mode for seed in options.seeds or range(LONG_RUN[mode])]
-    runs.sort(key=lambda run: run[1] / LONG_RUN[run[0]])
+    runs.sort(key=lambda run: turn_of(*run))
     for done, (mode, seed) in enumerate(runs, 1):
         result = run_seed(mode, seed, options.vendor)
         if result.new and options.shrink:

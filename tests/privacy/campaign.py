@@ -1,10 +1,10 @@
 """How many cases the short and the long run have in each mode."""
 
-from tests.privacy.generators.cases import generate
+from tests.privacy.generators.cases import SCENES, generate
 from tests.privacy.runner import Result, run_case
 from tests.privacy.vendors import excuses, with_vendor
 
-SHORT_RUN = {"ward": 2, "vault-ward": 1} | {
+SHORT_RUN = {"ward": 2, "vault-ward": 1, "stays": 1} | {
     "overlay": 5,
     "vault": 1,
     "at": 1,
@@ -21,10 +21,20 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "vaults": 8,
     "mixed": 12,
     "wallet": 6,
+    "blackout": 14,
+    "crowd": 8,
+    "feed": 8,
+    "stays": 8,
+    "long-chart": 6,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))
 """The modes and seeds that run in front of each vendor's mock."""
+
+
+def turn_of(mode: str, seed: int) -> float:
+    """Return when a case runs. The modes take turns, and the scenes come early, because each tries so much."""
+    return seed / (100 if mode in SCENES else LONG_RUN[mode])
 
 
 def run_seed(mode: str, seed: int, vendor: str = "") -> Result:

@@ -9,7 +9,16 @@ from tests.privacy.harness.play import play
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
-from tests.privacy.oracle.properties import logged, no_difference, no_memory, nothing_forbidden, nothing_missing, writes
+from tests.privacy.oracle.properties import (
+    logged,
+    messages,
+    no_difference,
+    no_memory,
+    nothing_forbidden,
+    nothing_missing,
+    pages,
+    writes,
+)
 from tests.privacy.oracle.steps import Case
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
@@ -19,6 +28,8 @@ _CHECKS = (
     nothing_missing.check,
     logged.check,
     writes.check,
+    messages.check,
+    pages.check,
 )
 
 

@@ -4,6 +4,7 @@ Requests are repeated after changes and restarts, because that is when a cache o
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from random import Random
 
 from tests.privacy.generators import readers, rounds
@@ -13,18 +14,25 @@ from tests.privacy.generators.documents import add_documents
 from tests.privacy.generators.label_changes import add_label_changes
 from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
+from tests.privacy.generators.scenes import blackout, crowd, feed, long_chart, stays
 from tests.privacy.generators.script import Script
 from tests.privacy.generators.ward import WARD_MODES, generate_ward
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
 from tests.privacy.oracle.state import MODES, Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Restart
 
+SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
+
 
 def generate(mode: str, seed: int) -> Case:
     if mode in WARD_MODES:
         return generate_ward(mode, seed)
     random = Random(f"{mode} {seed}")
+    if mode in SCENES:
+        stage = SCENES[mode].generate(random, seed)
+        return Case(stage.start, tuple(stage.script.steps), seed, mode)
     settings, charts = _settings(random, mode), dict(_charts(random, mode))
+    settings = replace(settings, is_narrow=seed % 10 in (6, 8, 9))
     builder = ChartBuilder(random, settings)
     for chart, groups in charts.items():
         builder.fill(chart, groups)

@@ -44,6 +44,8 @@ class ChartBuilder:
         record = Record(kind, self._new_id(), chart.id, chart.site, label=label, links=links)
         if kind in DATE_ELEMENTS:
             record = replace(record, day=self._day())
+        if kind == "Encounter":
+            record = replace(record, is_stay=self._settings.is_narrow and self._count % 4 > 0)
         if kind == "Observation":
             code = self._random.choice([*CODES])
             record = replace(record, code=code, category=CODES[code])

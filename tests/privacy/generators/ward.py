@@ -30,7 +30,7 @@ _SECOND_S, _STAFF_LIST_S, _STAFF_CHECK_S, _ACCESSES_END_S = 1.05, 2.2, 70.0, 960
 
 def generate_ward(mode: str, seed: int) -> Case:
     random = Random(f"{mode} {seed}")
-    settings = _settings(random, WARD_MODES[mode])
+    settings = replace(_settings(random, WARD_MODES[mode]), is_narrow=seed % 3 == 2)
     wallets = {"ann": True, "bob": True, "cem": False, "twin": True, "dan": False}
     charts = tuple(Chart(name, OURS, name, has, name in ("ann", "bob")) for name, has in wallets.items())
     builder = ChartBuilder(random, settings)

@@ -168,7 +168,7 @@ class Validator(TownNode, Holder):
 
     def __init__(self, chain: Chain, home: Home) -> None:
         Holder.__init__(self, chain, Keeper(chain, home.keys.node, home.validator), home.card.name)
-        self.home, self.has_feed = home, True
+        self.home, self.has_feed, self.is_lying = home, True, False
         self.restart()
         chain.on_written.append(lambda *written: (self.leases.note(*written), self.rows.note(*written)))
 
@@ -198,7 +198,8 @@ class Validator(TownNode, Holder):
             case FollowRows() if not self.has_feed:
                 raise Rejected(Code.E_FORMAT, "unknown request")
             case FollowRows():
-                return await self.rows.answer(session.account, request)
+                changes = await self.rows.answer(session.account, request)
+                return replace(changes, blocks=()) if self.is_lying else changes
             case GetCondition():
                 reply = condition_of(chain, request.id)
                 return replace(reply, machine=replace(reply.machine, rules=max(KNOWN)))

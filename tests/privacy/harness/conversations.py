@@ -18,6 +18,7 @@ from tests.privacy.oracle.consents import Consent
 from tests.privacy.oracle.records import OURS, THEIRS, Record
 from tests.privacy.oracle.state import State
 from tests.privacy.oracle.steps import Ask
+from tests.privacy.oracle.transcript import Effect
 
 _POLLS_S = (0.01, 0.2, 0.5, 1, 2, 4, 8)
 
@@ -38,6 +39,7 @@ class Conversation:
         self._installation, self._client, self._ask, self._bookmarks = installation, client, ask, bookmarks
         self._send = client.send
         self.written: Record | None = None
+        self.effects: tuple[Effect, ...] = ()
         self.entries: list[tuple[queries.Query, Record | None, State]] = []
         """For each write of a transaction, what it has stored, and the state after that."""
 
@@ -75,6 +77,8 @@ class Conversation:
                 await self._download(self._bookmarks.of_queries[of])
             case queries.Create() | queries.Update():
                 await self._write(query)
+            case queries.Message():
+                await self._deliver(query)
             case queries.Transaction(writes):
                 await self._transact(writes)
             case queries.Open(patient, way):
@@ -229,6 +233,27 @@ class Conversation:
             self.written = None
             self._note_written(record, response, place)
             self.entries.append((query, self.written, self._installation.state))
+
+    async def _deliver(self, message: queries.Message) -> None:
+        body, headers = self._body_of(message), dict(message.headers)
+        request = message.method, message.target, body
+        if message.beside:
+            other = _entry(*self._creating(queries.Create(message.beside)), {})
+            request, headers = ("POST", "/", _transaction([_entry(*request, headers), other])), {}
+        headers |= {"prefer": f"return={message.prefer}"} if message.prefer else {}
+        with self._installation.servers[OURS].trial(message.mishap) as effects:
+            async with trio.open_nursery() as nursery:
+                for _ in range(message.times):
+                    nursery.start_soon(self._send, *request, headers)
+        self.effects = tuple(replace(one, sent=body if isinstance(body, dict) else {}) for one in effects)
+
+    def _body_of(self, message: queries.Message) -> resources.Resource | list | None:
+        edits = json.loads(message.edits)
+        if message.method in ("PATCH", "DELETE") or "resourceType" in edits:
+            return edits or None
+        return {
+            name: one for name, one in (self._installation.resource(message.record) | edits).items() if one is not None
+        }
 
     def _writing(self, query: queries.Create | queries.Update) -> tuple[Record, tuple]:
         """Return the version that a write would store, and its method, target, body and headers."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from p2pledger.audit.access_details import action_of
-from p2pledger.client.access_marks import stem_of
+from p2pledger.client.access_marks import shown_in_outage_ms, stem_of
 from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
@@ -42,8 +42,6 @@ from tests.privacy.harness.machine import HOST, START_S, now_s
 from tests.privacy.harness.resources import Resource
 from tests.privacy.oracle.readers import STAFF, Employee
 from tests.privacy.oracle.transcript import Detail, Line
-
-"""The key with which the test talks to the service, as a second gateway would."""
 
 
 class Custodian:
@@ -135,6 +133,8 @@ class Custodian:
                 action_of(one),
                 tuple("/".join(names.get(part, part) for part in name.split("/")) for name in one.records),
                 frozenset(map(stem_of, one.access_ids)),
+                one.result,
+                one.may_name_others,
             )
             for one in AccessDetails(self.tables).of(pid)
         ]
@@ -148,6 +148,7 @@ class Custodian:
                 one.decision == Code.OK,
                 bool(one.sensitive_labels),
                 stem_of(one.access_id),
+                shown_in_outage_ms(one.access_id) is not None,
             )
             for one in map(log.decode_line, log.lines(pid, self.chain.state))
             if not one.access_id.startswith(CLOSE)

@@ -11,9 +11,11 @@ from unittest.mock import patch
 import trio
 from starlette.routing import Match, Route
 
+from p2pledger.client.access_marks import stem_of
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.gateway.config import validate_config
+from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.disclosure.leases.chains import DETAILS
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
@@ -28,6 +30,7 @@ from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
 from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import addresses
@@ -95,6 +98,13 @@ def staff_keys(folder: Path, custodian: Custodian, subject: str) -> Persona:
     return StaffKeys(load_seed(folder / "staff.secret"), custodian.organisation).of(addresses.ISSUER, subject)
 
 
+def contradicted(folder: Path, custodian: Custodian) -> set[bytes]:
+    """Return the accesses that a gateway has listed for the privacy officer."""
+    keys = StaffKeys(load_seed(folder / "staff.secret"), custodian.organisation).store_keys()
+    found = contradictions.load_all(Store(Location(folder / "gateway.db", journal="wal"), keys))
+    return {stem_of(one.access_id) for one in found}
+
+
 def hospital_gateway(
     machine: Machine,
     folder: Path,
@@ -124,6 +134,7 @@ def hospital_gateway(
 
 def _settings_file(settings: Settings, site: str, port: int) -> dict[str, object]:
     limits = {name: asdict(one) for name, one in settings.limits if site == OURS}
+    sizes = {"listed_records": int(settings.is_chart_long), "records": settings.records_max}
     found = {
         "base": addresses.gateway(site),
         "listen": f"{HOST}:{port}",
@@ -131,8 +142,8 @@ def _settings_file(settings: Settings, site: str, port: int) -> dict[str, object
         "tokens": {"issuer": addresses.ISSUER, "audience": addresses.AUDIENCE},
         "ledger": {"nodes": [_UNUSED], "office": _UNUSED},
         "leases": _LEASES[settings.leases],
-        "limits": {"listed_records": 1} if settings.is_chart_long else {},
-        "services": {SERVICE: limits.pop(SERVICE, asdict(RoleLimits()))},
+        "limits": {name: value for name, value in sizes.items() if value},
+        "services": {SERVICE: limits.pop(SERVICE, asdict(RoleLimits())) | {"source": settings.has_source}},
         "roles": limits,
         "portal": True,
         "subscriptions": [addresses.SUBSCRIBER],

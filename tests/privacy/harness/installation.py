@@ -10,6 +10,7 @@ from typing import assert_never
 import msgspec
 import trio
 
+from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.demo.issuer import Issuer
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
@@ -71,9 +72,14 @@ class Installation:
         self.nodes = nodes
         for one in self.chain.validators:
             one.has_feed = not settings.nodes_are_old
+        self.chain.validators[1].is_lying = settings.has_lying_node
+        for server in self.servers.values():
+            server.page = settings.page
         await self._start_web_servers()
         folders = {site: self._folder / f"gateway-{site}" for site in self.custodians}
         keys = {site: gateway.create_folder(folders[site], one) for site, one in self.custodians.items()}
+        for folder in (*folders.values(), *(self._folder / site for site in folders)) if settings.is_narrow else ():
+            (folder / DEFAULTS).write_bytes(NEW_DEFAULTS)
         roles = {name: asdict(one) for name, one in settings.limits if name != SERVICE}
         store_role_limits(ours.tables, msgspec.convert({"roles": roles}, RoleLimitTable))
         for site, custodian in self.custodians.items():
@@ -144,6 +150,11 @@ class Installation:
                 await _wait(seconds)
             case _:
                 assert_never(change)
+
+    def contradicted(self) -> set[bytes]:
+        """Return the accesses that any of our gateways has listed for review."""
+        ours = (one.parent for one in self._folder.glob("gateway-*/gateway.db") if THEIRS not in one.parent.name)
+        return {access for folder in ours for access in gateway.contradicted(folder, self.custodians[OURS])}
 
     def keys_of(self, subject: str) -> Persona:
         """Return the keys of the carer, or of a member of our staff."""

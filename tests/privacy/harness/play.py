@@ -17,9 +17,9 @@ from tests.privacy.harness.gateway import watching_routes
 from tests.privacy.harness.installation import Installation
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import EXPIRY_S
-from tests.privacy.oracle.queries import Download, NextPage, Plain, Query
+from tests.privacy.oracle.queries import Download, Message, NextPage, Plain, Query
 from tests.privacy.oracle.readers import CARER, STAFF, Caller, Scope
-from tests.privacy.oracle.records import OURS, Record
+from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
 _PAUSE_S = 0.02
@@ -100,7 +100,10 @@ class _Player:
         readers = {did: name for name, did in installation.custodians[OURS].staff_ids().items()}
         readers |= {installation.keys_of(CARER).did: CARER} if installation.state.carers else {}
         transcript.details, transcript.lines, transcript.notifications = {}, {}, installation.notifications
-        for chart in installation.state.charts:
+        transcript.contradicted = installation.contradicted()
+        written = {one.query.record.chart for one in transcript.exchanges if isinstance(one.query, Message)}
+        admitted = [Chart(one, OURS, one) for one in sorted(written) if not installation.state.chart(one)]
+        for chart in (*installation.state.charts, *admitted):
             custodian = installation.custodians[chart.site]
             pid = custodian.pid(chart.id)
             transcript.details[chart.id] = custodian.details(pid, readers, installation.vault_ids) if pid else []
@@ -148,6 +151,7 @@ class _Player:
             installation.started_s,
             origin,
             conversation.written,
+            effects=conversation.effects,
         )
         self._transcript.exchanges += [
             replace(exchange, ask=replace(ask, query=write), written=written, state=state, is_entry=True)
@@ -160,7 +164,7 @@ class _Player:
         servers, exchanges = self._installation.servers.values(), self._transcript.exchanges
         count, held = len(exchanges), trio.Event()
         for server in servers:
-            server.held = held
+            server.held, server.held_type = held, step.waits_for
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ask, number, step.ask)
             await trio.sleep(0.5)

@@ -9,11 +9,11 @@ from tests import cda
 from tests import consents as pcf
 from tests.privacy.harness.machine import START_S
 from tests.privacy.oracle.consents import ANYBODY, EXPIRY_S, Consent, Merge, Selection
-from tests.privacy.oracle.records import Chart, Link, Record
+from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, Chart, Link, Record
 from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
 
 Resource = dict[str, Any]
-NUMBERS, CHART_NUMBERS, NATIONAL = "urn:example:record", "urn:example:chart", "urn:example:national"
+NATIONAL = "urn:example:national"
 LOINC, FAMILY_NAME = "http://loinc.org", "Example"
 _RXNORM, _ICD = "http://www.nlm.nih.gov/research/umls/rxnorm", "http://hl7.org/fhir/sid/icd-10-cm"
 _CATEGORIES = "http://terminology.hl7.org/CodeSystem/observation-category"
@@ -116,6 +116,8 @@ def _date(found: Resource, record: Record) -> None:
 def _describe(found: Resource, record: Record) -> None:
     if record.type == "DocumentReference":
         found["status"] = "current"
+    if record.is_stay:
+        found["class"] = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "IMP"}
     if record.type == "Consent":
         found |= {"status": "active", "scope": {"coding": [{"code": "adr"}]}}
     if record.code:

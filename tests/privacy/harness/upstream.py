@@ -4,6 +4,7 @@ import base64
 import json
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlencode
@@ -13,10 +14,10 @@ import trio
 from tests.privacy.harness.machine import now_s
 from tests.privacy.harness.resources import Resource
 from tests.privacy.harness.web import Request, Response
+from tests.privacy.oracle.queries import Mishap
 from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
+from tests.privacy.oracle.transcript import Effect
 
-_PAGE = 3
-"""So small that the gateway has to follow page links."""
 _REFERENCES = {
     "based-on": "basedOn",
     "derived-from": "derivedFrom",
@@ -45,6 +46,17 @@ class UpstreamServer:
         self.outage: str | None = None
         self.held: trio.Event | None = None
         """While this is there and not set, whoever asks for anything but a Patient has to wait."""
+        self.held_type, self.page = "", 3
+        self._mishap: Mishap | None = None
+        self._effects: list[Effect] = []
+
+    @contextmanager
+    def trial(self, mishap: Mishap | None) -> Iterator[list[Effect]]:
+        """Collect what is written in this block, and then undo it."""
+        before = {name: [*versions] for name, versions in self.versions.items()}
+        self._mishap, self._effects = mishap, []
+        yield self._effects
+        self._mishap, self._effects, self.versions = None, [], before
 
     def put(self, resource: Resource) -> None:
         """Store a version, in place of any that has the same number."""
@@ -59,18 +71,17 @@ class UpstreamServer:
             served = {"mode": "server", "interaction": [{"code": "transaction"}]}
             rest = [served | {"resource": [*map(_served, self._types)]} if self._types else served]
             return Response.of({"resourceType": "CapabilityStatement", "rest": rest})
-        if self.held is not None and parts[:1] != ["Patient"]:
+        if self.held is not None and parts[:1] != ["Patient"] and self.held_type in ("", *parts[:1]):
             await self.held.wait()
         if self.outage == "upstream" or (self.outage == "lookups" and parts and parts[0] in _LOOKED_UP):
             return self._error(500)
         if request.method == "DELETE":
-            return (
-                self._error(409)
-                if self._is_referred_to("/".join(parts))
-                else Response.of(self._outcome("informational"))
-            )
+            if self._is_referred_to("/".join(parts)):
+                return self._error(409)
+            self._note("/".join(parts), None, request.headers.get("if-match"))
+            return Response.of(self._outcome("informational"))
         if request.method != "GET":
-            return self._write(json.loads(request.body))
+            return self._write_or_fail(json.loads(request.body), request.headers.get("if-match"))
         if len(parts) == 1:
             return self._search(parts[0], parse_qsl(query))
         versions = self.versions.get("/".join(parts[:2]), [])
@@ -88,9 +99,20 @@ class UpstreamServer:
     def _error(self, status: int) -> Response:
         return Response.of(self._outcome("exception"), status)
 
-    def _write(self, sent: Resource) -> Response:
+    def _write_or_fail(self, sent: Resource, match: str | None) -> Response:
+        if self._mishap == "sends a sign-in page":
+            return Response(200, b"<html>Sign in</html>")
+        if self._mishap == "refuses the last entry" and "entry" in sent:
+            reply = json.loads(self._write(sent | {"entry": sent["entry"][:-1]}, match).body)
+            return Response.of(reply | {"entry": [*reply["entry"], {"response": {"status": "422"}}]})
+        if self._mishap not in (None, "fails after storing"):
+            return self._error(500 if self._mishap == "fails" else 422)
+        response = self._write(sent, match)
+        return self._error(500) if self._mishap else response
+
+    def _write(self, sent: Resource, match: str | None) -> Response:
         if sent["resourceType"] != "Bundle":
-            done = self._stored(sent)
+            done = self._stored(sent, match)
             body = json.dumps(self._outcome("informational")).encode()
             return Response(int(done["status"]), body, {"location": done["location"], "etag": done["etag"]})
         if any("resource" not in one and self._is_referred_to(one["request"]["url"]) for one in sent["entry"]):
@@ -99,19 +121,28 @@ class UpstreamServer:
         for entry in (one for one in sent["entry"] if one.get("fullUrl", "").startswith("urn:")):
             text = text.replace(entry["fullUrl"], f"{entry['resource']['resourceType']}/{_id_of(entry['resource'])}")
         sent = sent | {"entry": json.loads(text)}
-        entries = [
-            {"response": self._stored(x["resource"]) if "resource" in x else {"status": "204"}} for x in sent["entry"]
-        ]
+        entries = [{"response": self._carried_out(one)} for one in sent["entry"]]
         return Response.of({"resourceType": "Bundle", "type": "transaction-response", "entry": entries})
+
+    def _carried_out(self, entry: Resource) -> dict[str, str]:
+        if "resource" in entry:
+            return self._stored(entry["resource"], entry["request"].get("ifMatch"))
+        self._note(entry["request"]["url"], None, entry["request"].get("ifMatch"))
+        return {"status": "204"}
+
+    def _note(self, name: str, resource: Resource | None, match: str | None) -> None:
+        is_blind = name in self.versions and match != f'W/"{len(self.versions[name])}"'
+        self._effects.append(Effect(name, resource, is_blind))
 
     def _is_referred_to(self, name: str) -> bool:
         """Like HAPI, refuse to delete such a record. Any other is kept too, as if it had been restored at once."""
         return any(f'{name}"' in json.dumps(versions[-1]) for versions in self.versions.values())
 
-    def _stored(self, sent: Resource) -> dict[str, str]:
+    def _stored(self, sent: Resource, match: str | None) -> dict[str, str]:
         """Store the next version."""
         identifier = _id_of(sent)
         name = f"{sent['resourceType']}/{identifier}"
+        self._note(name, sent, match)
         version = len(self.versions.get(name, ())) + 1
         meta = {name: value for name, value in sent["meta"].items() if name != "lastUpdated"}
         self.put(sent | {"id": identifier, "meta": meta | {"versionId": str(version)}})
@@ -169,12 +200,12 @@ class UpstreamServer:
         start, is_cut = int(dict(parameters).get("_offset", 0)), self.outage == "incomplete" and path != "/Patient"
         found = found[:-1] if is_cut else found
         bundle: Resource = {"resourceType": "Bundle", "type": kind, "total": len(found)}
-        if start + _PAGE < len(found):
-            following = [*(one for one in parameters if one[0] != "_offset"), ("_offset", str(start + _PAGE))]
+        if start + self.page < len(found):
+            following = [*(one for one in parameters if one[0] != "_offset"), ("_offset", str(start + self.page))]
             bundle["link"] = [{"relation": "next", "url": f"{self.base}{path}?{urlencode(following)}"}]
         entries = [
             {"fullUrl": f"{self.base}/{one['resourceType']}/{one['id']}", "resource": one}
-            for one in found[start : start + _PAGE]
+            for one in found[start : start + self.page]
         ]
         entries += [{"resource": self._outcome("incomplete"), "search": {"mode": "outcome"}}] if is_cut else []
         return Response.of(bundle | {"entry": entries} if entries else bundle)

@@ -33,6 +33,7 @@ _RELATED_TYPES = {
     "Immunization": ("ImmunizationEvaluation", "ImmunizationRecommendation"),
 }
 """The types that the exclusion of a class covers as well."""
+_EVERY_LABEL = frozenset({"PSY", "ETH", "HIV", "SDV", "R"})
 
 
 class Verdict(IntEnum):
@@ -105,6 +106,9 @@ class Access(Labelling):
             return False
         return subject in STAFF and self.state.staff[subject].status == "active" and subject not in self.state.departed
 
+    def is_source(self, caller: Caller) -> bool:
+        return caller.subject == SERVICE and self.state.settings.has_source
+
     def may_break_glass(self, subject: str) -> bool:
         return self.state.staff[subject].emergency == "emergency room"
 
@@ -155,12 +159,12 @@ class Access(Labelling):
     def may_know_of(self, caller: Caller, record: Record) -> Verdict:
         """A warning may tell of a record that only some of its patients allow, or that is withheld in doubt."""
         verdict = self.may_see(caller, record)
-        if verdict is NO and self._without_closing(record).may_see(caller, record) is not NO:
+        if verdict is NO and self.without_closing(record).may_see(caller, record) is not NO:
             return EITHER
         is_let_in = verdict is NO and record.members and self.is_let_in(caller)
         return min(EITHER, max(self.shares(caller, record).values())) if is_let_in else verdict
 
-    def _without_closing(self, record: Record) -> "Access":
+    def without_closing(self, record: Record) -> "Access":
         """Return the rules without the exclusions that a merge widens to a record's whole chart."""
         others, kinds = self.identities(record.chart)[1:], ("visit", "record", "author", "class")
         closing = [x for x in self.state.consents if x.chart in others and x.excludes and x.excludes.kind in kinds]
@@ -211,7 +215,8 @@ class Access(Labelling):
             return YES
         if self.state.settings.in_vault(record.site):
             return EITHER if caller.is_patient or self.purpose(caller) == "RECORDMGT" else NO
-        return YES
+        is_reduced = self.is_reducible(record) and self.allows(caller, record, _EVERY_LABEL) is not YES
+        return EITHER if is_reduced else YES  # Two versions that look alike would tell of a hidden diagnosis.
 
     # Consents
 

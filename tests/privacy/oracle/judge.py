@@ -16,7 +16,7 @@ TRUST_S = 1.0
 """How long a gateway with leases, or in an outage, may go on after a change on the chain."""
 SHARED_S = 1.0
 """How long such a gateway may reuse a reader's label lookups (docs/guides/gateway-privacy.md)."""
-_NEVER_SHARES = queries.Read | queries.History | queries.Export | queries.Create | queries.Update
+_NEVER_SHARES = queries.Read | queries.History | queries.Export | queries.Create | queries.Update | queries.Message
 STAFF_S = 2.1
 """How long it may go on after a change in the staff list, while the vault service is up."""
 LOCATED_S = 14 * 60.0
@@ -59,6 +59,9 @@ class Judge:
             states = [replace(one, records=now.records) for one in between(first_s, exchange.end_s)]
             listed = between(self.transcript.began_s(exchange, {"custodian"}) - STAFF_S, exchange.end_s)
             states[:0] = [replace(states[-1], departed=one.departed, changed_staff=one.changed_staff) for one in listed]
+            cut_s = self.transcript.began_s(exchange, {"all nodes"})  # Our node has executed nothing since.
+            known = between(cut_s, cut_s) if cut_s < exchange.start_s else ()
+            states[:0] = [replace(states[-1], consents=one.consents, revoked=one.revoked) for one in known]
             stale = [replace(one, unseen=unseen) for unseen in self._unseen(exchange, now) for one in states]
             oracles = [self.oracle(one) for one in (*stale, *states)]
             self._views[exchange, since_change] = [*dict.fromkeys(oracles[::-1])][::-1]

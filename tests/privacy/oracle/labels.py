@@ -7,6 +7,9 @@
    They never reach ordinary care (medicines, results, vaccinations, allergies).
 3. Last, whatever exists only for a record gains its labels: its order, specimen, study, booking or file. So does a
    medicine in a vault.
+
+Under the narrow rule, the second step spares a stay in hospital, with its flags and orders. Only the stay's narrative
+and its references to the diagnoses have their labels.
 """
 
 from collections.abc import Iterator
@@ -20,6 +23,7 @@ from tests.privacy.oracle.state import State
 PEOPLE_AND_PLACES = ("Patient", "Practitioner", "PractitionerRole", "Organization", "Location", "Group")
 TELL_OF_THE_VISIT = ("DocumentReference", "Claim", "ServiceRequest", "CarePlan", "Flag", "Encounter", "Provenance")
 ORDINARY_CARE = ("Observation", "MedicationRequest", "Immunization", "AllergyIntolerance")
+WARD_CARE = ("Flag", "ServiceRequest", "Task")
 PARTS = ("result", "hasMember", "derivedFrom", "media")
 MADE_FOR = ("basedOn", "specimen", "imagingStudy", "appointment")
 MADE_FOR_A_RESULT = ("ServiceRequest", "Specimen", "ImagingStudy")
@@ -60,7 +64,18 @@ class Labelling:
 
     def labels(self, record: Record) -> Labels:
         """Return a version's labels. An earlier version is at least as sensitive as the current one."""
-        return self.looked_up(record)._by_name[record.name] | self.own_labels(record)
+        whole = self.whole_labels(record)
+        if not self.is_reducible(record):
+            return whole
+        direct = self.looked_up(record)._by_step[0][record.name] | self.own_labels(record)
+        return direct | whole.in_doubt if self.state.settings.in_vault(record.site) else direct
+
+    def whole_labels(self, record: Record) -> Labels:
+        """Return the labels of a version from which nothing is left out."""
+        return self.looked_up(record)._by_step[-1][record.name] | self.own_labels(record)
+
+    def is_reducible(self, record: Record) -> bool:
+        return record.is_stay and self.state.settings.is_narrow
 
     def looked_up(self, record: Record) -> "Labelling":
         """Return the chart as the lookups for this record have seen it."""
@@ -92,7 +107,9 @@ class Labelling:
             yield Inheritance(target, record, is_sure=False, rounds=(1, 2, 3))
 
     def from_visit(self, visit: Record, record: Record) -> Iterator[Inheritance]:
-        if record.type in TELL_OF_THE_VISIT:
+        if record.type in WARD_CARE and self.is_reducible(visit):
+            yield Inheritance(visit, record, rounds=(1,))
+        elif record.type in TELL_OF_THE_VISIT:
             yield Inheritance(visit, record)
         else:
             yield Inheritance(visit, record, is_sure=record.type in ORDINARY_CARE, rounds=(1,))
@@ -110,16 +127,17 @@ class Labelling:
         """The labels by lookups that have missed the latest arrivals. A record that has changed uses none of those."""
         earlier = copy(self)
         earlier.state = replace(self.state, records=tuple(x for x in self.state.records if x not in self.state.unseen))
-        vars(earlier).pop("_by_name", None)
+        vars(earlier).pop("_by_step", None)
         return earlier
 
     @cached_property
-    def _by_name(self) -> dict[str, Labels]:
+    def _by_step(self) -> list[dict[str, Labels]]:
+        """Each record's labels after each of the three steps."""
         current = self.state.current
         links = [(one, link) for one in current.values() for link in one.links if link.target in current]
         ways = [way for one, link in links for way in self.inheritances(one, link, current[link.target])]
         own = {name: self.starting_labels(one) for name, one in current.items()}
-        found = dict(own)
+        found, after = dict(own), []
         for number in (1, 2, 3):
             before = None
             while found != before:
@@ -127,4 +145,5 @@ class Labelling:
                 for way in (one for one in ways if number in one.rounds):
                     passed = (own if way.only_own else found)[way.source.name]
                     found[way.heir.name] |= passed if way.is_sure else passed.in_doubt
-        return found
+            after.append(dict(found))
+        return after

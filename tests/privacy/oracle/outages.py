@@ -6,11 +6,12 @@ from functools import partial
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.judge import TRUST_S, Judge
 from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES
-from tests.privacy.oracle.records import Record
-from tests.privacy.oracle.state import NO_DECISIONS
+from tests.privacy.oracle.records import OURS, Record
+from tests.privacy.oracle.state import NO_DECISIONS, State
 from tests.privacy.oracle.transcript import Exchange
 
 COPY_AGE_S = 24 * 3600.0
+_NAMES_AGE_S = 3600.0
 NAMES_S = 3000.0
 """For how long a gateway certainly has the names in a chart that it has opened."""
 _OF_THE_LEDGER = NO_DECISIONS | {"node"}
@@ -27,6 +28,8 @@ def why_closed(judge: Judge, exchange: Exchange) -> str | None:
     state, began_s = exchange.state, partial(judge.transcript.began_s, exchange)
     if exchange.start_s - began_s({"all nodes"}) > COPY_AGE_S:
         return "shown by too old a copy"
+    if exchange.start_s - began_s({"custodian"}) > _NAMES_AGE_S:
+        return "shown by too old names"
     if exchange.start_s - began_s(NO_DECISIONS) <= TRUST_S or isinstance(exchange.ask.query, queries.Download):
         return None
     if _needs_quorum(exchange):
@@ -36,13 +39,23 @@ def why_closed(judge: Judge, exchange: Exchange) -> str | None:
     return "exported without a decision" if isinstance(exchange.query, queries.Export) else None
 
 
-def may_fail(judge: Judge, exchange: Exchange) -> bool:
+def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> bool:
     """Return whether an outage may keep a permitted record from this answer, which must then say so."""
     state, settings = exchange.state, exchange.state.settings
     down = state.outages - ({"database"} if settings.has_spool and not _needs_store(exchange) else set())
-    if not down:
+    if (
+        record is not None
+        and record.site == OURS
+        and isinstance(exchange.ask.query, queries.Search | queries.Everything)
+    ):
+        down -= {"other member"}
+    if not down or (down == {"node"} and settings.mode in ("overlay", "vault") and not settings.nodes_are_old):
         return False
-    if settings.mode != "overlay" or state.has_slept or settings.nodes_are_old or why_closed(judge, exchange):
+    chart = state.chart(exchange.query.patient) if isinstance(exchange.query, queries.Summary) else None
+    needs_no_keys = settings.mode == "overlay" or (
+        settings.mode == "vault" and chart and chart.has_emergency_summary and exchange.ask.caller.purpose == "BTG"
+    )
+    if not needs_no_keys or state.has_slept or settings.nodes_are_old or why_closed(judge, exchange):
         return True
     if isinstance(exchange.query, queries.Export) or _needs_quorum(exchange) or _waits_for_chain(judge, exchange):
         return True
@@ -87,11 +100,21 @@ def _waits_for_chain(judge: Judge, exchange: Exchange) -> bool:
 
 
 def _was_answered_before(judge: Judge, exchange: Exchange) -> bool:
-    """Without the vault service, clinical staff can repeat a search of a chart for which nothing has changed."""
+    """Without the vault service, clinical staff can repeat a search of a chart that has not changed."""
     state, caller, query = exchange.state, exchange.ask.caller, exchange.ask.query
     is_clinical = caller.subject in state.staff and state.staff[caller.subject].role in CLINICAL_ROLES
     if not is_clinical or caller.purpose == "BTG" or not isinstance(query, queries.Search) or query.patient is None:
         return False
     since_s = max(exchange.started_s, exchange.end_s - NAMES_S)
     same = (x for x in judge.transcript.before(exchange) if x.ask == exchange.ask and x.start_s > since_s)
-    return any(one.status == 200 and one.state == replace(state, outages=frozenset()) for one in same)
+    return any(
+        one.status == 200 and not one.state.outages and _about(one.state, query.patient) == _about(state, query.patient)
+        for one in same
+    )
+
+
+def _about(state: State, chart: str) -> State:
+    """Return a state without its outages, and without the choices of patients who share no records with this one."""
+    near = {chart, *(one.other(chart) for one in state.merges), *(x for one in state.records for x in one.members)}
+    consents = tuple(one for one in state.consents if one.chart in near)
+    return replace(state, outages=frozenset(), consents=consents, revoked=state.revoked & {x.number for x in consents})

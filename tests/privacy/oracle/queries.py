@@ -185,6 +185,40 @@ class Transaction:
     writes: tuple[Create | Update, ...]
 
 
+Mishap = Literal["refuses", "fails", "fails after storing", "sends a sign-in page", "refuses the last entry"]
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A write that is judged by what the upstream server stores. That is then undone, so the state stays the same."""
+
+    method: str
+    target: str
+    record: Record
+    action: Literal["c", "u", "d"]
+    edits: str = "{}"
+    """In JSON: a patch, or the elements that replace the record's own. Null removes one."""
+    touches: tuple[str, ...] = ()
+    """The records that the writer must be allowed to read, unless it is a source."""
+    reads: bool = False
+    """Whether even a source must be."""
+    headers: Parameters = ()
+    prefer: str | None = "minimal"
+    flaw: str = ""
+    """Why it must be refused, whoever sends it."""
+    keeps: tuple[str, ...] = ()
+    """Texts that the stored version must have, although they were not sent."""
+    source_keeps: tuple[str, ...] = ()
+    """The same for a source. The name of a record must also stay if that is hidden from any other writer."""
+    is_repeat: bool = False
+    times: int = 1
+    """How often it is sent at the same moment."""
+    beside: Record | None = None
+    """A record that is created in the same transaction."""
+    mishap: Mishap | None = None
+    """What the upstream server does instead of confirming the write."""
+
+
 @dataclass(frozen=True, slots=True)
 class Open:
     """Read one chart from the vault without a gateway, by the requests that one of these programs sends."""
@@ -237,5 +271,5 @@ class Plain:
 
 Query: TypeAlias = (
     Search | Everything | Docref | NextPage | Read | History | Summary | Pix | Export | Download | Create | Update
-    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around | Transaction | Open
+    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around | Transaction | Open | Message
 )  # fmt: skip

@@ -13,6 +13,7 @@ FURTHER_DIRECTORY = (
     *("ResearchStudy", "SearchParameter", "Slot", "SpecimenDefinition", "StructureDefinition", "Substance", "ValueSet"),
 )
 """The types that only the directory of our own upstream server has."""
+NUMBERS, CHART_NUMBERS = "urn:example:record", "urn:example:chart"
 TODAY = "2024-06-15"
 """The day of every case. It lies in the past, because the product dates undated records by the real clock."""
 
@@ -72,6 +73,8 @@ class Record:
     version: int = 1
     arrival: int = 0
     """Records with the same number were stored together."""
+    is_stay: bool = False
+    """Whether an Encounter is an inpatient's."""
 
     @property
     def name(self) -> str:

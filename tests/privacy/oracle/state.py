@@ -74,6 +74,16 @@ class Settings:
     """The chain's `refusals_max`."""
     nodes_are_old: bool = False
     """Whether the nodes lack the feed, as those of release 0.4.0 do."""
+    has_lying_node: bool = False
+    """Whether one other member's node leaves every change out of its feed."""
+    is_narrow: bool = False
+    """Whether labels are inherited by the narrow rule, as in every new hospital."""
+    has_source: bool = False
+    """Whether the program on the staff list is declared as a source."""
+    page: int = 3
+    """The size of an upstream server's pages. By default, even a small chart needs page links."""
+    records_max: int = 0
+    """`limits.records`, if it is set."""
 
     def in_vault(self, site: str) -> bool:
         return MODES[self.mode].get(site) == "vault"

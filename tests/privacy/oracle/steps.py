@@ -143,6 +143,8 @@ class Interrupted:
     change: Revoke | Grant | Suspend
     then: Fail | None = None
     """An outage that begins after that second, before the server answers."""
+    waits_for: str = ""
+    """If given, only the requests for this type wait, so that the change comes after the consents were loaded."""
 
 
 Step: TypeAlias = Ask | Together | Interrupted | Change

@@ -42,6 +42,19 @@ class Reply:
             yield from (one for one in (document, *entries) if "resourceType" in one)
 
 
+@dataclass(frozen=True, slots=True)
+class Effect:
+    """What the upstream server has done to one record."""
+
+    name: str
+    resource: dict[str, Any] | None
+    """None for a deletion."""
+    is_blind: bool
+    """Whether it has replaced a version that the request's `If-Match` did not name."""
+    sent: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """The resource that the gateway's client has sent."""
+
+
 @dataclass(frozen=True, eq=False)
 class Exchange:
     """One query with all its responses."""
@@ -62,6 +75,8 @@ class Exchange:
     """When something changed while the request was waiting for the upstream server."""
     is_entry: bool = False
     """Whether this is one of several writes in a transaction."""
+    effects: tuple[Effect, ...] = ()
+    """Those of a `Message`."""
 
     @property
     def query(self) -> Query:
@@ -81,6 +96,13 @@ class Exchange:
     @cached_property
     def resources(self) -> list[dict[str, Any]]:
         return [resource for reply in self.replies for resource in reply.resources]
+
+    @cached_property
+    def matched(self) -> list[str]:
+        """The `Type/id` of each match on all pages."""
+        entries = (one for reply in self.replies for bundle in reply.documents for one in bundle.get("entry", ()))
+        found = (one["resource"] for one in entries if one.get("search", {}).get("mode") == "match")
+        return [f"{one['resourceType']}/{one['id']}" for one in found]
 
     @cached_property
     def shown(self) -> list[Record]:
@@ -123,6 +145,8 @@ class Detail:
     action: str
     records: tuple[str, ...]
     accesses: frozenset[bytes]
+    result: str
+    may_name_others: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +159,7 @@ class Line:
     is_allowed: bool
     is_sensitive: bool
     access: bytes
+    was_shown_in_outage: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +177,8 @@ class Transcript:
     details: Mapping[str, list[Detail]] = field(default_factory=dict)
     lines: Mapping[str, list[Line]] = field(default_factory=dict)
     """Both by chart."""
+    contradicted: set[bytes] = field(default_factory=set)
+    """The accesses that wait for the privacy officer's review."""
     notifications: list[Notification] = field(default_factory=list)
     routes: dict[int, set[str]] = field(default_factory=dict)
     """The routes that each step has used, at any gateway."""

@@ -1,1 +1,1 @@
-"""The five properties. Three are checked on each answer, and two compare answers with each other."""
+"""The properties. Most are checked on each answer, and two compare answers with each other."""

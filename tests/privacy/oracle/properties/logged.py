@@ -16,6 +16,7 @@ _finding = partial(Finding, "logged")
 _LEASE_S, _VAULT_ACCESS_S = 300.0, 900.0
 _SAME_DENIAL_S = 600.0
 """For how long one entry may stand for equal refusals."""
+_SIGNED_FOR_S = 22.9 * 3600
 _ROUNDING_S = 0.002
 
 
@@ -27,18 +28,18 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             for share in [replace(record, chart=one) for one in record.members] or [record]:
                 yield from _shown(judge, exchange, share)
     for chart in exchange.emergency_summaries:
-        if not _details(judge, exchange, chart.id) or not _allowed(judge, exchange, chart.id):
+        if not details_of(judge, exchange, chart.id) or not _allowed(judge, exchange, chart.id):
             yield _finding("emergency summary not logged", exchange)
     written, query = exchange.written, exchange.query
     is_audit = isinstance(query, queries.Ledger) and exchange.status == 200 and not exchange.ask.caller.is_patient
-    if is_audit and not _details(judge, exchange, query.patient):
+    if is_audit and not details_of(judge, exchange, query.patient):
         yield _finding("reading her log or consents leaves no trace", exchange)
     if isinstance(query, queries.Update) and query.how == "delete" and exchange.status < 400:
-        logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "delete")
+        logged = (one for one in details_of(judge, exchange, query.record.chart) if one.action == "delete")
         if not any(name.startswith(query.record.name) for one in logged for name in one.records):
             yield _finding("write not logged", exchange, query.record)
     for record in filter(None, (written, getattr(query, "file", None))) if written and written.chart else ():
-        details = _details(judge, exchange, record.chart)
+        details = details_of(judge, exchange, record.chart)
         if not any(one.action in ("create", "update") and _names(one, record, exchange) for one in details):
             yield _finding("write not logged", exchange, record)
     yield from _counted(judge, exchange)
@@ -58,7 +59,7 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
     charts = [record.chart] if record.chart else [one.chart for one in oracle.referrers(record) if one.chart]
     if record.chart is None and record.label is None:
         return
-    details = [one for chart in charts for one in _details(judge, exchange, chart) if _names(one, record, exchange)]
+    details = [one for chart in charts for one in details_of(judge, exchange, chart) if _names(one, record, exchange)]
     details = [one for one in details if one.action not in ("create", "update", "delete")]
     has_details = record.site == OURS or not settings.in_vault(THEIRS)  # Another vault sees only the key releases.
     has_details &= not isinstance(exchange.query, queries.Open)
@@ -78,6 +79,20 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
             yield _finding("decision lacks the label", exchange, record)
         elif details and all(one.purpose != lines[0].purpose for one in details):
             yield _finding("logged with another purpose", exchange, record)
+        elif has_details:
+            yield from (_finding(one, exchange, record) for one in _review(judge, exchange, lines))
+
+
+def _review(judge: Judge, exchange: Exchange, lines: list[Line]) -> Iterator[str]:
+    """If the chain denies what was shown in an outage, both the patient and the privacy officer must learn of it."""
+    is_listed = any(one.access in judge.transcript.contradicted for one in lines)
+    if any(one.is_allowed for one in lines):
+        is_late = any(one.time_s > exchange.end_s + _SIGNED_FOR_S for one in lines)
+        yield from ["a sound access awaits review"] * (is_listed and not is_late and not _is_overtaken(judge, exchange))
+    elif not any(one.was_shown_in_outage for one in lines):
+        yield "the log says that a shown record was denied"
+    elif not is_listed:
+        yield "a contradicted access awaits no review"
 
 
 def _is_sensitive(judge: Judge, record: Record, exchange: Exchange) -> bool:
@@ -105,7 +120,7 @@ def _names(detail: Detail, record: Record, exchange: Exchange) -> bool:
     return f"{record.name}/_history/{record.version}" in detail.records
 
 
-def _details(judge: Judge, exchange: Exchange, chart: str) -> list[Detail]:
+def details_of(judge: Judge, exchange: Exchange, chart: str) -> list[Detail]:
     """Return the details that this exchange has added to a patient's log. An export is logged when it is written."""
     caller = exchange.ask.caller
     first_s = (exchange.origin if isinstance(exchange.ask.query, queries.Download) else exchange).start_s
@@ -205,6 +220,6 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 def _wrong_patient(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """The patient reads her log, so it must not name another patient's record."""
     for chart in judge.transcript.details:
-        named = {name.partition("/_history/")[0] for one in _details(judge, exchange, chart) for name in one.records}
+        named = {name.partition("/_history/")[0] for one in details_of(judge, exchange, chart) for name in one.records}
         for record in (one for one in exchange.shown if one.chart not in (None, chart) and one.name in named):
             yield _finding("logged for another patient", exchange, record, chart)

@@ -90,6 +90,8 @@ def _is_in_step(one: Exchange, other: Exchange) -> bool:
 def _is_comparable(exchange: Exchange) -> bool:
     """Leave out the outages in which, as the manual says, an answer depends on what has been or must be looked up."""
     is_faulty = exchange.state.outages & {"lookups", "incomplete", "wrong patient", "custodian"}
+    if isinstance(exchange.query, queries.Message):  # Many are meant to meet a hidden record, and must not copy it.
+        return False
     return not is_faulty and exchange.changed_s is None and not isinstance(exchange.query, _SEES_EVERYTHING)
 
 

@@ -20,6 +20,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     for record in exchange.shown:
         if record != exchange.written and judge.verdict(exchange, record, since_change=True) is NO:
             yield _finding("record shown", exchange, record)
+    yield from _diagnoses(judge, exchange)
     if (reason := outages.why_closed(judge, exchange)) and (
         outages.disclosed(exchange) or exchange.emergency_summaries
     ):
@@ -49,6 +50,16 @@ def meets_something_hidden(judge: Judge, exchange: Exchange) -> bool:
         return any(_is_hidden(judge, exchange, one) for one in _touched(exchange))
     matches = judge.matches(exchange)
     return any(judge.verdict(exchange, one) is NO for one in (*matches, *judge.included(exchange, matches)))
+
+
+def _diagnoses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A stay that is shown despite a hidden diagnosis has no narrative, and does not refer to that diagnosis."""
+    views, caller = judge.views(exchange), (exchange.origin or exchange).ask.caller
+    for stay in (one for one in exchange.shown if views[-1].is_reducible(one) and one != exchange.written):
+        reasons = [exchange.state.current[name] for name in stay.targets("reasonReference") if name in exchange.text]
+        for told in (*reasons, *[stay] * (stay.marker in exchange.text)):
+            if all(one.allows(caller, stay, one.whole_labels(told).sure) is NO for one in views):
+                yield _finding("a stay tells of its diagnosis", exchange, told)
 
 
 def _names(exchange: Exchange) -> Iterator[Finding]:
@@ -85,7 +96,7 @@ def _statuses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("record confirmed", exchange, next(iter(matches), None))
     if not isinstance(query, queries.Create | queries.Update) or (exchange.status >= 400 and not exchange.written):
         return
-    touched = _touched(exchange)
+    touched = [] if judge.views(exchange)[-1].is_source(caller) else _touched(exchange)
     if isinstance(query, queries.Create) and query.unless and exchange.written:
         touched = query.record.targets()
     if (

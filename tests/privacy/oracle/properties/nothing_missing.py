@@ -12,7 +12,7 @@ from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO, YES
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
-from tests.privacy.oracle.records import OURS
+from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.transcript import Exchange
 
 _finding = partial(Finding, "nothing missing")
@@ -21,6 +21,7 @@ _BY_PATIENT = queries.Search | queries.Everything | queries.Docref | queries.Sum
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     has_outage = any(one.state.outages for one in (exchange, exchange.origin) if one)
+    has_outage |= bool(getattr(exchange.query, "mishap", None))
     if exchange.status == 500 or (exchange.status > 500 and not has_outage):
         yield _finding("server error", exchange)
     elif exchange.status == 429 and exchange.ask.caller.subject in exchange.state.over_quota:
@@ -31,6 +32,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         yield from _records(judge, exchange)
         yield from _refusals(judge, exchange)
         yield from _withheld(judge, exchange)
+        yield from _closed_by_merge(judge, exchange)
         yield from _lists(judge, exchange)
         yield from _summary(judge, exchange)
 
@@ -69,18 +71,24 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         exported = _visible(judge, exchange.origin, judge.matches(exchange.origin))
         is_sound = not exchange.origin.state.outages
         matches = {one: min(need, exported.get(one, OPTIONAL)) for one, need in matches.items() if is_sound}
-    required = [one for one, need in matches.items() if not _is_excused(judge, exchange, need)]
+    required = [one for one, need in matches.items() if not _is_excused(judge, exchange, need, one)]
     if _lists_all(exchange):
-        yield from (_finding("record missing", exchange, one) for one in required if one not in exchange.shown)
+        shown = {*exchange.shown}
+        yield from (_finding("record missing", exchange, one) for one in required if one not in shown)
     elif exchange.status != 304 and exchange.replies[0].status != 202:
         total = next((one["total"] for one in exchange.replies[0].documents if "total" in one), 0)
-        if total < len(required):
+        if total < len(required) and (total or len(required) <= _counted_max(exchange)):
             yield _finding("total too low", exchange, detail=f"it is {total}, and {len(required)} are visible")
-    on_pages = [one for one in matches if one in exchange.shown and _is_match(exchange, one.id)]
+    on_pages = [one for one in exchange.shown if one in matches and _is_match(exchange, one.id)]
     if not any(name in ("_elements", "_summary") for name, _ in getattr(exchange.query, "shape", ())):
         for record, need in _visible(judge, exchange, judge.included(exchange, on_pages)).items():
             if record not in exchange.shown and not _is_excused(judge, exchange, need):
                 yield _finding("record missing", exchange, record)
+
+
+def _counted_max(exchange: Exchange) -> int:
+    """Return how many matches are sure to get a total. To count more would cost more than a page."""
+    return 50 if getattr(exchange.query, "type", "") == "Patient" else 200
 
 
 def _visible(judge: Judge, exchange: Exchange, needs: Needs) -> Needs:
@@ -107,8 +115,8 @@ def _lists_all(exchange: Exchange) -> bool:
     )
 
 
-def _is_excused(judge: Judge, exchange: Exchange, need: Need) -> bool:
-    if need is OPTIONAL or (need is DUE and not outages.may_fail(judge, exchange)):
+def _is_excused(judge: Judge, exchange: Exchange, need: Need, record: Record | None = None) -> bool:
+    if need is OPTIONAL or (need is DUE and not outages.may_fail(judge, exchange, record)):
         return need is OPTIONAL
     is_by_id = isinstance(exchange.query, queries.Read | queries.History | queries.Pix)
     if is_by_id and exchange.state.outages & {"lookups", "incomplete"}:
@@ -169,6 +177,18 @@ def _withheld(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         )
         is_withheld = exchange.status == 200 and judge.verdict(exchange, record) is NO
         if is_known and is_withheld and not _has_warning(exchange):
+            yield _finding("withheld in silence", exchange, record)
+
+
+def _closed_by_merge(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A merge can close more than she has named. The answer must then say that ordinary records are missing."""
+    query, caller, views = exchange.ask.query, exchange.ask.caller, judge.views(exchange)
+    is_plain = isinstance(query, queries.Search | queries.Everything) and not getattr(query, "join", None)
+    if not (is_plain and exchange.state.merges and exchange.status == 200) or _has_warning(exchange):
+        return
+    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and one.site == OURS):
+        is_withheld = record.chart and judge.verdict(exchange, record) is NO and not views[-1].labels(record).possible
+        if is_withheld and all(one.without_closing(record).may_see(caller, record, "s") is YES for one in views):
             yield _finding("withheld in silence", exchange, record)
 
 

@@ -1,0 +1,101 @@
+"""Every kind of list, of so many patients that their lookups are sent together, and while only some can be decided."""
+
+from dataclasses import replace
+from random import Random
+
+from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
+from tests.privacy.oracle import steps
+from tests.privacy.oracle.consents import Consent, Merge
+from tests.privacy.oracle.queries import Join, NextPage, Search
+from tests.privacy.oracle.readers import RoleLimits, Scope, patient_herself
+from tests.privacy.oracle.records import Link
+
+_REFUSING, _OPEN = [f"bed-{one}" for one in "abcd"], ["ann", "bob", "eva", "fay", "gus", "ida", "jan"]
+_COUNT, _NAMED = (("_summary", "count"),), Search("Patient", None, (("family", "Example"),))
+_RESULTS, _STAYS = Search("Observation", None), Search("Encounter", None)
+
+
+def generate(random: Random, seed: int) -> Stage:
+    if seed % 4 == 2:
+        return _common_name(random)
+    limits = (("nurse", RoleLimits(("Patient", "Observation", "Encounter"), 18)),)
+    names = random.sample([*_REFUSING, *_OPEN, "twin"], len(_REFUSING) + len(_OPEN) + 1)
+    stage = Stage(random, settings_for(random, limits=limits, is_chart_long=seed % 4 == 1, page=15), names)
+    _fill(stage, names)
+    for chart, refuse in zip(_REFUSING, stage.refusals(), strict=False):
+        refuse(chart)
+    stage.open_all("bob")
+    stage.grant("twin", "block", DOCTOR.subject, ())
+    how = random.choice(["links", "duplicate's link", "survivor's link"])
+    stage.do(steps.Join(Merge(next(stage.numbers), "jan", "twin", how)), A_SECOND)
+    lists = _lists(stage)
+    stage.ask(DOCTOR, *(Search(kind, "ann") for kind in ("Patient", "Appointment", "Encounter", "Observation")))
+    stage.do(steps.Fail("custodian"), A_SECOND)
+    stage.ask(DOCTOR, Search("Observation", "ann"), *lists)
+    stage.do(steps.Fail(None))
+    stage.ask(DOCTOR, *random.sample(lists, len(lists)))
+    _other_readers(stage)
+    _changes_between_pages(stage)
+    for outage in ("incomplete", "lookups", "quorum"):
+        stage.do(steps.Fail(outage), A_SECOND)
+        stage.ask(DOCTOR, _RESULTS, random.choice(lists[1:]))
+    return stage
+
+
+def _fill(stage: Stage, names: list[str]) -> None:
+    for chart in names:
+        stage.admit(chart)
+    for chart in ("eva", "ida"):
+        result = stage.all("Observation", chart)[0]
+        stage.add("DiagnosticReport", chart, "ETH", Link("result", result.name))
+    for result in stage.all("Observation", "ann"):
+        stage.add("Provenance", "ann", None, Link("target", result.name))
+    for members, label in ((("ann", "bob"), None), (("bob", "ann"), "PSY"), (("ann", "twin"), None)):
+        stage.add("Appointment", "ann", label, chart=None, day=None, members=members)
+    for label in (None, "PSY"):
+        stage.add("Device", "ann", label, chart=None, day=None)
+
+
+def _lists(stage: Stage) -> list[Search]:
+    recent = (("date", "ge2021"),)
+    return [
+        _RESULTS,
+        replace(_STAYS, shape=_COUNT),
+        replace(_STAYS, shape=(("_count", "4"), ("_sort", "-date"))),
+        replace(_STAYS, revinclude=("Observation", "encounter")),
+        replace(_STAYS, join=Join("Observation", "encounter", "Observation", True, recent)),
+        replace(_RESULTS, join=Join("Observation", "encounter", "Encounter", False, recent)),
+        replace(_NAMED, shape=(("_count", "2"),), all_pages=False),
+        *(Search("Appointment", one) for one in (None, "ann")),
+        *(Search("Provenance", None, (("target", one.name),)) for one in stage.all("Observation", "ann")),
+        Search("Device", None),
+    ]
+
+
+def _other_readers(stage: Stage) -> None:
+    readers = [NURSE, patient_herself("ann"), replace(DOCTOR, patient="ann")]
+    readers += [replace(DOCTOR, purpose=one) for one in ("BTG", "ETREAT")]
+    for reader in (*readers, replace(DOCTOR, scopes=(Scope("user", "Observation", category="laboratory"),))):
+        stage.ask(reader, _RESULTS, Search("Appointment", "ann"))
+
+
+def _changes_between_pages(stage: Stage) -> None:
+    first = replace(_STAYS, shape=(("_count", "1"),), all_pages=False)
+    stage.ask(DOCTOR, first)
+    stage.grant("fay", "block", DOCTOR.subject, ())
+    stage.do(steps.Relabel(stage.all("Encounter", "eva")[0].name, "PSY"), A_SECOND)
+    stage.ask(NURSE, NextPage(first))
+    stage.ask(DOCTOR, NextPage(first))
+    block = steps.Grant(Consent(next(stage.numbers), "gus", "block", DOCTOR.subject, ()))
+    stage.script.steps.append(steps.Interrupted(steps.Ask(DOCTOR, _RESULTS), block, waits_for="DiagnosticReport"))
+
+
+def _common_name(random: Random) -> Stage:
+    """List more patients than get a total."""
+    names = [f"bed-{one:02}-x" for one in range(56)]
+    stage = Stage(random, settings_for(random), names)
+    for chart in (*random.sample(names[:50], 2), random.choice(names[53:])):
+        stage.grant(chart, "block", DOCTOR.subject, ())
+    stage.do(A_SECOND)
+    stage.ask(DOCTOR, replace(_NAMED, shape=(("_count", "5"),), all_pages=False), replace(_NAMED, shape=_COUNT), _NAMED)
+    return stage

@@ -1,0 +1,178 @@
+"""Every kind of message, sound or flawed, from staff and from a declared source, for open and for closed charts."""
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from random import Random
+from typing import get_args
+
+from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
+from tests.privacy.oracle import steps
+from tests.privacy.oracle.queries import Message, Mishap, Search
+from tests.privacy.oracle.readers import Caller, Scope, patient_herself
+from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, OURS, Link, Record
+
+_FIRST, _NO_META = (("if-match", 'W/"1"'),), {"meta": {}}
+_OUTAGES = ("incomplete", "lookups", "quorum", "custodian", "disk")
+
+
+def generate(random: Random, seed: int) -> Stage:
+    stage = Stage(random, settings_for(random, has_source=seed % 4 != 2), ["ann", "bob", "eva"])
+    messages = {chart: _Messages(stage, chart) for chart in ("ann", "bob")}
+    stage.open_all("ann", reader=DOCTOR.subject)
+    stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
+    stage.do(A_SECOND)
+    table = {chart: [*one.all()] for chart, one in messages.items()}
+    for writer, chart in ((DOCTOR, "ann"), (NURSE, ("ann", "bob")[seed % 2]), (PROGRAM, ("bob", "ann")[seed % 2])):
+        is_source = writer is PROGRAM and stage.start.settings.has_source
+        sent = [*table[chart], *[messages[chart].misfiled()] * is_source]
+        stage.ask(writer, *(_enveloped(stage, one) for one in sent), Search("Observation", chart))
+    sound = [one for one in table["ann"] if not one.flaw]
+    for writer in _limited_writers():
+        stage.ask(writer, *random.sample(sound, 6), messages["ann"].recategorised())
+    for mishap in get_args(Mishap):
+        for message in (sound[0], messages["ann"].correction()):
+            stage.ask(random.choice([DOCTOR, PROGRAM]), replace(message, mishap=mishap))
+        stage.ask(DOCTOR, replace(sound[0], mishap=mishap, beside=stage.new("Observation", "eva")))
+    stage.ask(random.choice([DOCTOR, PROGRAM]), _admission(stage))
+    for outage in (*_OUTAGES[:2], random.choice(_OUTAGES[2:])):
+        stage.do(steps.Fail(outage), A_SECOND)
+        for writer in (DOCTOR, PROGRAM):
+            stage.ask(writer, *messages["ann"].needing_lookups())
+    stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)
+    stage.ask(PROGRAM, sound[0], messages["ann"].correction())
+    return stage
+
+
+def _limited_writers() -> Iterator[Caller]:
+    yield patient_herself("ann")
+    yield replace(DOCTOR, patient="eva")
+    for writer, context in ((DOCTOR, "user"), (PROGRAM, "system")):
+        yield from (replace(writer, scopes=(Scope(context, actions=one),)) for one in ("crs", "rus"))
+    yield replace(PROGRAM, scopes=(Scope("system", "Observation", "cu", "laboratory"),))
+
+
+def _enveloped(stage: Stage, message: Message) -> Message:
+    if message.method != "PATCH" and message.times == 1 and stage.random.random() < 0.3:
+        return replace(message, beside=replace(stage.all("Observation", "ann")[1], id="rec999x", chart="eva"))
+    prefer = "minimal" if message.is_repeat else stage.random.choice(["representation", None])
+    return replace(message, prefer=prefer)
+
+
+def _admission(stage: Stage) -> Message:
+    body = {"resourceType": "Patient", "id": "zoe", "meta": {}, "identifier": [{"system": NUMBERS, "value": "zoe"}]}
+    result = replace(stage.new("Observation", "eva"), chart="zoe")
+    return Message("PUT", "Patient/zoe", Record("Patient", "zoe", "zoe"), "c", json.dumps(body), beside=result)
+
+
+def _numbered(record: Record) -> str:
+    return f"identifier={CHART_NUMBERS if record.type == 'Patient' else NUMBERS}|{record.number}"
+
+
+def _put(old: Record, edits: dict | None = None, sent: Record | None = None, **more: object) -> Message:
+    """Return an update. Unless the edits say otherwise, the body has neither a version nor a security label."""
+    new = replace(sent or old, version=2)
+    touched = (old.name, *(one for one in new.targets() if one not in old.targets()))
+    return Message("PUT", old.name, new, "u", json.dumps(_NO_META | (edits or {})), touched, **more)
+
+
+def _patch(old: Record, *operations: dict, **more: object) -> Message:
+    edits = json.dumps([*operations, {"op": "add", "path": "/language", "value": "de"}])
+    return Message("PATCH", old.name, old, "u", edits, (old.name,), **more)
+
+
+def _delete(old: Record, flaw: str = "") -> Message:
+    return Message("DELETE", old.name, old, "d", touches=(old.name,), flaw=flaw, reads=True)
+
+
+def _repeats(old: Record) -> Iterator[Message]:
+    said, condition = (old, "c", '{"id": null}', (old.name,)), _numbered(old)
+    yield Message("POST", old.type, *said, headers=(("if-none-exist", condition),), is_repeat=True)
+    yield replace(Message("PUT", f"{old.type}?{condition}", *said, is_repeat=True), action="u")
+
+
+class _Messages:
+    """The messages about one chart, to which this adds the records."""
+
+    def __init__(self, stage: Stage, chart: str) -> None:
+        add, self._patient = stage.add, stage.all("Patient", chart)[0]
+        self._reason = add("Condition", chart, "PSY", labelled_by="code")
+        self._stay = add("Encounter", chart, None, Link("reasonReference", self._reason.name), is_stay=True)
+        self._plain = add("Observation", chart, None, Link("encounter", self._stay.name), category="vital-signs")
+        self._free, self._labelled = add("Observation", chart), add("Observation", chart, "PSY")
+        self._coded = add("Observation", chart, "HIV", labelled_by="code")
+        self._heir = add("Observation", chart, None, Link("focus", self._reason.name))
+        self._file = add("Binary", chart)
+        add("DocumentReference", chart, "PSY", Link("file", self._file.name))
+        self._new, self._letter = stage.new("Observation", chart), stage.new("DocumentReference", chart)
+
+    def all(self) -> Iterator[Message]:
+        yield from self._creates()
+        yield from self._updates()
+        yield from self._flawed()
+        for old in (self._plain, self._labelled, self._patient):
+            yield from _repeats(old)
+        yield _delete(self._free)
+        yield from (_delete(one, "a deletion that exposes others") for one in (self._labelled, self._heir))
+
+    def correction(self) -> Message:
+        return _put(self._plain)
+
+    def recategorised(self) -> Message:
+        return _put(self._plain, sent=replace(self._plain, category="laboratory"))
+
+    def needing_lookups(self) -> Iterator[Message]:
+        yield from _repeats(self._plain)
+        yield _put(self._heir, sent=replace(self._heir, links=()), source_keeps=('"PSY"',))
+        yield _delete(self._heir, "a deletion that exposes others")
+
+    def _post(self, *links: Link, **more: object) -> Message:
+        new = replace(self._new, links=links)
+        return Message("POST", new.type, new, "c", **{"touches": tuple(new.targets())} | more)
+
+    def _creates(self) -> Iterator[Message]:
+        hidden, condition = self._labelled, _numbered(self._new)
+        yield self._post()
+        yield self._post(edits=json.dumps({"id": hidden.id}))
+        yield from (self._post(Link("focus", hidden.name, by)) for by in ("id", "number", "url", "version"))
+        yield self._post(Link("extension", hidden.name))
+        yield self._post(headers=(("if-none-exist", condition),), times=2, touches=(self._free.name,))
+        yield replace(self._post(touches=(self._free.name,)), method="PUT", target=f"Observation?{condition}")
+        letter = replace(self._letter, links=(Link("file", self._file.name),))
+        yield Message("POST", letter.type, letter, "c", touches=(self._file.name,), reads=True)
+
+    def _updates(self) -> Iterator[Message]:
+        plain, labelled, label = self._plain, self._labelled, ('"PSY"',)
+        yield from (_put(labelled, keeps=label, headers=one) for one in ((), _FIRST))
+        yield _put(labelled, {"meta": {"versionId": "7"}}, keeps=label, headers=_FIRST)
+        yield replace(_put(labelled, keeps=label), target=f"Observation?{_numbered(labelled)}")
+        yield _put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
+        yield _put(self._coded, sent=replace(self._coded, label=None), source_keeps=('"HIV"',))
+        yield _put(self._heir, sent=replace(self._heir, links=()), source_keeps=label)
+        yield _put(plain, sent=replace(plain, links=()), source_keeps=(self._stay.name,))
+        yield _put(plain, sent=replace(plain, links=(*plain.links, Link("focus", labelled.name))))
+        yield _put(self._stay, {"text": None}, replace(self._stay, links=()), source_keeps=(self._reason.name,))
+        yield _patch(labelled, keeps=label)
+        yield _patch(labelled, {"op": "remove", "path": "/meta/security"}, source_keeps=label)
+        yield _patch(labelled, {"op": "test", "path": "/status", "value": "final"}, reads=True)
+
+    def _flawed(self) -> Iterator[Message]:
+        plain, other, stale = self._plain, {"reference": "Patient/eva"}, (("if-match", 'W/"0"'),)
+        yield _put(plain, {"subject": other}, flaw="another patient")
+        yield _patch(plain, {"op": "replace", "path": "/subject", "value": other}, flaw="another patient")
+        yield from (one(plain, headers=stale, flaw="an old version") for one in (_put, _patch))
+        yield _put(plain, {"meta": {"versionId": "0"}}, flaw="an old version")
+        yield _put(plain, {"id": self._labelled.id}, flaw="another id")
+        yield _put(plain, {"meta": {"tag": [{"code": "SUBSETTED"}]}}, flaw="only a part of the record")
+        yield _put(self._patient, {"link": [{"type": "replaces", "other": other}]}, flaw="a merge of its own")
+        yield self._post(edits='{"subject": {"reference": "Patient/nobody"}}', flaw="an unknown patient")
+        inner = {"contained": [{"resourceType": "Observation", "id": "inner", "subject": other}]}
+        yield self._post(edits=json.dumps(inner), flaw="two patients")
+        yield self._post(headers=(("if-none-exist", f"identifier={NUMBERS}|other"),), flaw="an unmet condition")
+        yield replace(_put(plain, {"id": None}, flaw="several matches"), target="Observation?status=final")
+
+    def misfiled(self) -> Message:
+        """Only for a source are other charts searched for the number."""
+        plain = self._plain
+        moved = _put(plain, {"id": None}, replace(plain, chart="eva", links=()), flaw="a number from another chart")
+        return replace(moved, target=f"Observation?{_numbered(plain)}")
