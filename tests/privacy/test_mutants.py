@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.mutant import Mutant, read_hunks
+from tests.mutants.mutant import ROOT, Mutant, read_hunks
 from tests.privacy.campaign import LONG_RUN
 
 PATCHES = sorted((Path(__file__).parent / "mutants").glob("*.patch"))
@@ -53,6 +53,7 @@ def test_the_mutant_violates_a_property(patch, tmp_path):
     """The long run shows that the same case passes without the patch."""
     header, mutant = _load(patch)
     mutant.plant(tmp_path)
+    (tmp_path / "examples").symlink_to(ROOT / "examples")  # The harness deploys their policies.
     command = [sys.executable, "-m", "tests.privacy", "--mode", header["mode"], "--seeds", header["seed"]]
     run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert run.returncode == 1, f"the mutant has survived\n{run.stdout}{run.stderr}"
