@@ -15,6 +15,8 @@ from p2pledger.custodian.service.database import custodian_of, office_location, 
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.vault.store_ids import has_doubtful_certificate, register_of
+from p2pledger.vault.volumes import marked_volumes
 
 _ANSWER_S = 10.0
 
@@ -26,12 +28,22 @@ async def check_erasures(home: Home, ledger: LedgerClient | None, _now_ms: int) 
         return health
     if home.layout.vault_backups.is_dir():
         await trio.to_thread.run_sync(_check_off_site_copy, health, home, abandon_on_cancel=True)
+    await trio.to_thread.run_sync(_check_removed_stores, health, home, abandon_on_cancel=True)
     # Other checks report a chain or a database that cannot be asked.
     with trio.move_on_after(_ANSWER_S), suppress(*FAULTS):
         unfinished = [] if ledger is None else await ledger.erasures()
     with suppress(ConfigError, StoreError):
         await trio.to_thread.run_sync(_check_obstacles, health, home, unfinished, abandon_on_cancel=True)
     return health
+
+
+def _check_removed_stores(health: Checkup, home: Home) -> None:
+    for folder in marked_volumes(home.layout.root, home.layout.vault_copies):
+        if has_doubtful_certificate(register := register_of(folder)):
+            health.fail(
+                f"it has certified an erasure that did not reach the store which was removed from {folder}",
+                f"destroy that store if it was only moved away, and then delete {register}",
+            )
 
 
 def _check_off_site_copy(health: Checkup, home: Home) -> None:

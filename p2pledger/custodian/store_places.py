@@ -71,6 +71,28 @@ class StorePlace:
                 f"that is a volume, mount it. If it is destroyed, delete {register}"
             )
 
+    def prepare_certificate(self) -> str:
+        """Like `require_only_store`, for `erase certify`, but return a warning if the operator removed the folder.
+
+        Scripts of earlier releases restore a lost folder and then erase. So a home without `vault.auto_erase` goes on,
+        and `doctor` fails until that store is accounted for.
+        """
+        self.require_present()
+        try:
+            self.require_only_store()
+        except Unavailable as error:
+            unaccounted = [*filter(store_ids.is_unaccounted, self._registers)]
+            if (
+                self.home.config.vault.auto_erase
+                or not unaccounted
+                or any(map(store_ids.may_be_unmounted, unaccounted))
+            ):
+                raise
+            for register in unaccounted:
+                store_ids.note_certificate(register)
+            return str(error)
+        return ""
+
 
 def has_objects(folder: Path) -> bool:
     """Return whether a store in or below a folder has a record."""

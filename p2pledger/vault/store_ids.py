@@ -18,6 +18,10 @@ from p2pledger.vault.bucket import BucketStore
 ID_FILE, SUFFIX = "store-id", ".ids"
 _MOUNT_POINT = "mount-point"
 """In a register, this says that `volumes.py` can tell by itself whether the volume is there."""
+_REMOVED = "removed-"
+"""Before an id, this says that the store's folder was deleted or moved away, which a mounted volume cannot be."""
+_CERTIFIED = "erasure-certified"
+"""Says that an erasure was certified without a removed store."""
 
 
 def note_folder(folder: Path) -> None:
@@ -49,7 +53,38 @@ def is_bare_mount_point(folder: Path) -> bool:
 
 def is_unaccounted(register: Path) -> bool:
     """Return whether another store than the present one has been in a register's place. Raises OSError."""
-    return len(_words(register) - {_MOUNT_POINT}) > 1
+    return len(_ids(_words(register))) > 1
+
+
+def note_if_removed(folder: Path) -> None:
+    """Note that a store's folder is gone, before a new one takes its place."""
+    if not os.path.lexists(folder):
+        with suppress(OSError, StoreError):
+            if len(last := _not_removed(_words(register_of(folder)))) == 1:
+                _add(register_of(folder), {_REMOVED + last.pop()})
+
+
+def may_be_unmounted(register: Path) -> bool:
+    """Return whether an earlier store was replaced although nobody had removed its folder. Raises OSError."""
+    return len(_not_removed(_words(register))) > 1
+
+
+def note_certificate(register: Path) -> None:
+    """Note that an erasure is certified although a store is unaccounted for. Raises StoreError."""
+    _add(register, {_CERTIFIED})
+
+
+def has_doubtful_certificate(register: Path) -> bool:
+    """Return whether `note_certificate` was called since the register was last deleted. Raises OSError."""
+    return _CERTIFIED in _words(register)
+
+
+def _ids(words: set[str]) -> set[str]:
+    return {one for one in words - {_MOUNT_POINT, _CERTIFIED} if not one.startswith(_REMOVED)}
+
+
+def _not_removed(words: set[str]) -> set[str]:
+    return {one for one in _ids(words) if _REMOVED + one not in words}
 
 
 @lru_cache

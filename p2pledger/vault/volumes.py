@@ -24,6 +24,8 @@ def open_store(*folders: Path) -> DirectoryStore:
 
     While a volume is missing, nothing is created and the store's calls raise StoreError. Raises like `DirectoryStore`.
     """
+    for folder in folders:
+        store_ids.note_if_removed(folder)
     try:
         store = DirectoryStore(folders[-1], partial(missing_volume, *folders))
     except ConfigError as error:  # Operators give a mount point to root to protect it, which the advice would undo.

@@ -249,11 +249,8 @@ def _require_erased(connection: Connection, order: "EraseOrder") -> None:
     from p2pledger.custodian.store_places import StorePlace
 
     home = connection.home()
-    (place := StorePlace(home, order.custodian)).require_present()
-    try:
-        place.require_only_store()
-    except Unavailable as error:  # Scripts that restore a lost vault and then erase must keep working.
-        say(f"warning: this certificate is also your word for an earlier store: {error}")
+    if warning := StorePlace(home, order.custodian).prepare_certificate():
+        say(f"warning: this certificate is also your word for an earlier store: {warning}")
     is_own = order.custodian == home.card.organisation
     require_still_erased(order, own_store(home) if is_own else copies_of(home, order.custodian))
 

@@ -201,11 +201,24 @@ def test_a_restore_into_a_bare_mount_point_does_not_give_up_the_volume(hospital)
     hospital.folders[0].rename(hospital.town.file("volume"))
     hospital.folders[0].mkdir(0o700)
     hospital.run("vault", "backup", "restore", hospital.backup)
-    hospital.decide()
+    hospital.run("erase", "run", erasure := hospital.decide())
+    assert "has replaced another store" in said(hospital.run("erase", "certify", erasure, expect=75))
     assert "has replaced another store" in serve(hospital.town) and missing(hospital) == [NAMES[0]]
     hospital.folders[0].with_suffix(".ids").unlink()
     serve(hospital.town)
     assert missing(hospital) == []
+
+
+def test_only_an_older_home_certifies_after_its_folder_was_removed_and_then_doctor_fails(hospital):
+    hospital.folders[0].rename(hospital.town.file("set aside"))
+    hospital.run("vault", "backup", "restore", hospital.backup)
+    hospital.run("erase", "run", erasure := hospital.decide())
+    for auto_erase, status in ((True, 75), (False, 0)):
+        store_setting(hospital.town.homes[0].layout.config, ["vault", "auto_erase"], auto_erase)
+        hospital.run("erase", "certify", erasure, expect=status)
+    assert "did not reach" in serve(hospital.town, auto_erase="false")
+    hospital.folders[0].with_suffix(".ids").unlink()
+    assert serve(hospital.town, auto_erase="false") == ""
 
 
 def test_a_new_member_erases_by_itself_without_a_setting_that_earlier_releases_refuse(tmp_path):
