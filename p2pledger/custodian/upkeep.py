@@ -16,6 +16,7 @@ from p2pledger.custodian.machines import require_same_records
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.old_files import import_old_files
 from p2pledger.custodian.operator_files import OperatorFiles
+from p2pledger.custodian.people.spooled_staff import SpooledStaff
 from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables, bucket_of
@@ -116,6 +117,7 @@ class Upkeep:
 
     def empty_spool(self) -> None:
         """Store what was logged on this machine during an outage. Blocks, and raises StoreError."""
+        SpooledStaff(self._tables).store_spooled()
         AccessScopes(self._tables).store_spooled()
         EmergencyReasons(self._tables).store_spooled()
         self.emergency.share_own()

@@ -48,6 +48,7 @@ def read_charts(world):
 def check_outage(world, began_s, cause):
     """While the database is half broken, an emergency opens, a block holds, and `doctor` names the cause."""
     check_emergency(world, began_s)
+    check_emergency(world, began_s, world.gateway.newcomers.pop())
     for patient in world.patients.values():
         _eventually(world, world.consortium.custodian, _check_restriction, patient)
     findings = world.consortium.custodian.run("doctor").json["findings"]
@@ -55,13 +56,13 @@ def check_outage(world, began_s, cause):
         raise Failure(f"doctor does not name the cause ({cause}): {findings}")
 
 
-def check_emergency(world, began_s):
+def check_emergency(world, began_s, doctor="doctor"):
     """Break the glass until it has worked three times running. No attempt may fail once the time is up."""
     opened = 0
     while opened < 3:
-        status, is_shown = world.gateway.break_glass("p1")
+        status, is_shown = world.gateway.break_glass("p1", doctor)
         if not is_shown and time.monotonic() > began_s + EMERGENCY_S:
-            raise Failure(f"{EMERGENCY_S} s after the failure, breaking the glass still gets {status}")
+            raise Failure(f"{EMERGENCY_S} s after the failure, {doctor} still gets {status} for breaking the glass")
         note(f"{time.monotonic() - began_s:.1f} s after the failure, breaking the glass has got {status}")
         opened = opened + 1 if is_shown else 0
         time.sleep(0.3)

@@ -30,9 +30,12 @@ class Gateway:
         self._upstream = self._daemon = None
         self.shown = defaultdict(dict)
         """By patient, when each version of her allergy was shown."""
+        self.newcomers = [f"locum{number}" for number in range(50)]
+        """Listed doctors who have never signed in."""
 
     def create(self):
-        (self.custodian.home / "staff.csv").write_text("subject,role,until,emergency\ndoctor,physician,,yes\n")
+        rows = "".join(f"{name},physician,,yes\n" for name in ("doctor", *self.newcomers))
+        (self.custodian.home / "staff.csv").write_text(f"subject,role,until,emergency\n{rows}")
         urls = ("--base", self._issuer.audience, "--upstream", self.system, "--issuer", self._issuer.url)
         settings = (f"listen=127.0.0.1:{self._port}", f"ops_listen=127.0.0.1:{self._ops_port}", "limits.decision_s=20")
         self.custodian.succeed("gateway", "init", FOLDER, "--authorise", *urls, *(f"--set={one}" for one in settings))
@@ -53,18 +56,18 @@ class Gateway:
         self._daemon.require_running()
         return get(self._ops_port, "/readyz")[0] == 200
 
-    def read(self, patient, headers=()):
+    def read(self, patient, headers=(), doctor="doctor"):
         """Search for a patient's allergy as the doctor. Return the HTTP status, and whether the allergy was shown."""
         self._daemon.require_running()
-        token = self._issuer.token("doctor", amr=["mfa"], auth_time=int(time.time()))
+        token = self._issuer.token(doctor, amr=["mfa"], auth_time=int(time.time()))
         headers = {"Authorization": f"Bearer {token}", **dict(headers)}
         status, body = get(self._port, f"/r4/AllergyIntolerance?patient={patient}", headers)
         note(f"the gateway answers a search for {patient} with {status} {body if status != 200 else ''}")
         self.shown[patient].update(dict.fromkeys(re.findall(r'"versionId": ?"(\d+)"', body), time.time()))
         return status, f"allergy-of-{patient}" in body
 
-    def break_glass(self, patient):
-        return self.read(patient, {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious on arrival"})
+    def break_glass(self, patient, doctor="doctor"):
+        return self.read(patient, {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious on arrival"}, doctor)
 
     def has_database(self):
         return "p2pledger_gateway_store_degraded 0" in get(self._ops_port, "/metrics")[1]

@@ -71,7 +71,7 @@ def run_sequence(world, outcome, length, given=None):
         world.consortium.start()
         world.gateway.restart()
         if world.stores is not None:
-            checks.read_charts(world)  # The doctor signs in. A first sign-in needs the database.
+            checks.read_charts(world)
             for member in (world.consortium.custodian, world.consortium.holder):
                 procedures.start_backups_anew(world, member)
         for step in _drawn(world, Random(outcome.seed), length) if given is None else given:

@@ -112,6 +112,13 @@ class AccountRows:
             names = [name for name, row in stored if decode(Enrolled, row, ROW_BYTES_MAX).did == person.did]
         self.rows.put(STAFF, dict.fromkeys(names, encode(person)))
 
+    def add_late_enrolment(self, subject: str, person: Enrolled) -> None:
+        """Store an identity from an outage. If the account has another by now, this one is kept to be suspended."""
+        known = enrolment_of(self.rows, subject)
+        if person.did not in self.get(subject).earlier_dids and (known is None or known.did != person.did):
+            name = subject if known is None else self._former_name(subject)
+            self.rows.put(STAFF, {name.encode(): encode(person)})
+
     def move(self, moves: Mapping[str, str | None]) -> None:
         """Give people new account names, all at once. Raises InvalidInput.
 

@@ -4,14 +4,14 @@ An item is deleted only after it was stored, so storing it twice must change not
 StoreError.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Literal, get_args
 
 from p2pledger.custodian.emergency.journal import Journal
 from p2pledger.custodian.service.database import Tables
 from p2pledger.store.errors import DatabaseError
 
-Kind = Literal["access scopes", "emergency reasons", "emergency searches"]
+Kind = Literal["access scopes", "emergency reasons", "emergency searches", "staff registrations"]
 Writer = Callable[[bytes], None]
 
 
@@ -30,6 +30,14 @@ def drain(tables: Tables, kind: Kind, write: Writer) -> None:
         for item in items:
             write(item.value)
         queue.delete(items)
+
+
+def items(tables: Tables, kind: Kind) -> Iterator[bytes]:
+    """Yield the spooled items of one kind, oldest first."""
+    after = 0
+    while tables.local.location.exists() and (page := tables.local.queue(kind).peek(after=after)):
+        yield from (item.value for item in page)
+        after = page[-1].id
 
 
 def waiting(tables: Tables) -> int:

@@ -15,19 +15,26 @@ from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.people.account_rows import Account, AccountRows
+from p2pledger.custodian.people.spooled_staff import SpooledStaff
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
-from p2pledger.custodian.people.staff_records import STAFF, Enrolled
+from p2pledger.custodian.people.staff_records import OUTDATED, STAFF, Enrolled
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.external_readers import ReaderDirectory
-from p2pledger.custodian.service.staff_credentials import StaffCredentials
+from p2pledger.custodian.service.staff_credentials import StaffCredentials, personal_group
 from p2pledger.custodian.service.staff_file import StaffListReader, describe_problems
 from p2pledger.custodian.service.staff_list import GATEWAY, ListedPerson
 from p2pledger.custodian.service.staff_report import report_on
 from p2pledger.custodian.service.staff_rows import folded_subject
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.identity.directory import Identity, IdentityRegister, IdentityResume, IdentitySuspend
+from p2pledger.health.identity.directory import (
+    Identity,
+    IdentityRegister,
+    IdentityResume,
+    IdentitySuspend,
+    identity_by_key,
+)
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
@@ -165,10 +172,10 @@ class Staff:
         employee = await self._employee(request.subject, now_ms)
         async with self.tables.locks.hold(TABLE, request.subject.encode()):
             known = await self._load(request.subject)
-            if self.tables.is_on_copy and self._changes_anything(request, known, employee):
-                raise StoreUnreachable("the database is down, so nobody can be registered or given another role now")
+            if self.tables.is_on_copy and await self._changes_stored(request, known, employee):
+                raise StoreUnreachable("the database is down, so nobody can be given other keys or another role now")
             if request.draft is not None:
-                known = await self._register(request.subject, request.draft, known)
+                known = await self._register(request.subject, request.draft, known, employee)
             if known is None:
                 raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
@@ -176,9 +183,11 @@ class Staff:
             until_ms = await self._update_credential(request.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
 
-    def _changes_anything(self, request: Enrol, known: Enrolled | None, employee: ListedPerson) -> bool:
-        """Return whether a sign-in would change the chain in a way that the database must record."""
-        if known is None or known.is_behind(employee):
+    async def _changes_stored(self, request: Enrol, known: Enrolled | None, employee: ListedPerson) -> bool:
+        """Return whether a sign-in would change a row of the database. A first registration can wait in the spool."""
+        if known is None:
+            return False
+        if known.is_behind(employee) and await self._stored(request.subject) is not None:
             return True
         return request.draft is not None and _registration(Draft.load(request.draft), self.wallet).did != known.did
 
@@ -196,7 +205,8 @@ class Staff:
     async def cosign(self, message: CosignEmergency) -> CosignedReply:
         """Cosign a break-the-glass request from authorised staff. Raises Rejected(E_ROLE) or InvalidInput."""
         employee = await self._employee(message.subject, self.ledger().time.now_ms())
-        known, draft = await self._load(message.subject), Draft.load(message.draft)
+        draft = Draft.load(message.draft)
+        known = await self._load(message.subject) or await self._on_chain(employee, draft.body.sender)
         match draft.operations:
             case (AccessRequest(purpose="BTG") as request,) if known is not None and employee.emergency is not None:
                 if draft.body.sender == known.account and not known.is_suspended:
@@ -288,12 +298,35 @@ class Staff:
             (name.decode() for name, row in rows if decode(Enrolled, row, ROW_BYTES_MAX).account == account), None
         )
 
+    async def _on_chain(self, employee: ListedPerson, account: AccountKey) -> Enrolled | None:
+        """Return this key's registration if its credential names this person.
+
+        The database lacks one that a rollback has lost, or that another machine has made during an outage.
+        """
+        readers = ReaderDirectory(self.ledger)
+        identity = identity_by_key(account, await readers.rows_about(account))
+        if identity is None or identity.is_suspended or identity.organisation != self.wallet.organisation:
+            return None
+        personal = {personal_group(self.wallet.custodian, name) for name in employee.original_names}
+        held = await readers.credentials(identity.did)
+        roles = [one.role for one in held if any(group.handle in personal for group in one.groups)]
+        if not roles:
+            return None
+        role = employee.role if employee.role in roles else roles[0]
+        return Enrolled(identity.did, account, role=role, emergency=OUTDATED)
+
     async def _load(self, subject: str) -> Enrolled | None:
+        return await self._stored(subject) or await trio.to_thread.run_sync(SpooledStaff(self.tables).get, subject)
+
+    async def _stored(self, subject: str) -> Enrolled | None:
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, subject.encode())
         return None if data is None else decode(Enrolled, data, ROW_BYTES_MAX)
 
     async def _save(self, subject: str, person: Enrolled) -> None:
         def save() -> None:
+            if self.tables.is_on_copy:
+                SpooledStaff(self.tables).add(subject, person)
+                return
             with self.tables.transaction() as rows:
                 AccountRows(rows).save_enrolment(subject, person)
 
@@ -319,7 +352,7 @@ class Staff:
         if did in (await trio.to_thread.run_sync(self._account, subject)).earlier_dids:
             raise Rejected(Code.E_ROLE, "these are the keys of this account's earlier holder; upgrade the gateway")
 
-    async def _register(self, subject: str, text: str, before: Enrolled | None) -> Enrolled:
+    async def _register(self, subject: str, text: str, before: Enrolled | None, employee: ListedPerson) -> Enrolled:
         """Cosign and submit a registration. New keys make a new identity, and the previous one is suspended."""
         draft = Draft.load(text)
         operation = _registration(draft, self.wallet)
@@ -334,8 +367,10 @@ class Staff:
             code = (await self.ledger().send(draft.signed(self.wallet.account).transaction().data)).code
         except Rejected as error:
             code = error.code
-        if code != Code.OK and not await self._is_registered(person):
-            raise Rejected(Code(code), "the chain refused this registration")
+        if code != Code.OK:
+            if not await self._is_registered(person):
+                raise Rejected(Code(code), "the chain refused this registration")
+            person = await self._on_chain(employee, person.account) or person  # An earlier role must be revoked.
         if (replaced := await trio.to_thread.run_sync(self.tables.get, _REPLACED, person.did)) is not None:
             person = replace(decode(Enrolled, replaced, ROW_BYTES_MAX), is_suspended=True)
         await self._save(subject, person)

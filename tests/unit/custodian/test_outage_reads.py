@@ -1,16 +1,20 @@
 """While the database is down, a chart is whole, and nothing withheld is in it, although the local copy lags."""
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.drafts import Draft
 from p2pledger.custodian.copy_keeper import LAG_MS_MAX, CopyKeeper
+from p2pledger.custodian.people.spooled_staff import SpooledStaff
 from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.request_rules import is_answered_in_outages
+from p2pledger.custodian.service.staff import Staff
 from p2pledger.custodian.withheld import WithheldRows
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -22,11 +26,13 @@ from p2pledger.records.withheld import WithheldFile
 from p2pledger.store.errors import StoreUnreachable
 from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
+from p2pledger.vault.custodian_wire import CosignEmergency
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.privacy_wire import AccessScope
 from p2pledger.wallet.consents import request_access
 from tests.unit.client.readers import CUSTODIAN, PHYSICIAN, Ward
 from tests.unit.custodian import stage
+from tests.unit.custodian.test_staff import BEA, enrol
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.system
@@ -109,6 +115,40 @@ async def test_scopes_and_reasons_are_spooled_and_stored_later(tmp_path, postgre
     EmergencyReasons(b).store_spooled()
     AccessScopes(b).store_spooled()
     assert (await EmergencyReasons(a).of(PID), a.count("access scopes"), spool.waiting(b)) == ((statement,), 1, 0)
+
+
+async def test_a_newcomer_breaks_the_glass_at_either_machine_and_is_suspended_when_she_leaves(
+    tmp_path, postgres, monkeypatch
+):
+    tmp_path.chmod(0o700)
+    hospital = stage.StagedCustodian(Ward(tmp_path, sample=False), tmp_path)
+    hospital.staff("anna,physician,,yes", "bea,physician,,yes")
+    chain, (a, b) = hospital.ward.chain, machines(tmp_path, postgres)
+
+    def break_glass(staff, subject):
+        why = {"purpose": "BTG", "reason": b"a fall", "not_after_ms": chain.now_ms + 60_000}
+        request = request_access(BEA, bytes(32), pid=PID, compartments=[bytes(16)], **why)
+        draft = Draft.new(chain.chain, BEA.account, 1, chain.now_ms + 60_000, [request], [stage.BERG.public])
+        return staff.tables.despite_outage(partial(staff.cosign, CosignEmergency(subject, draft.dump(), None)))
+
+    async with hospital.open() as service:
+        at_a, at_b = (Staff(lambda: hospital.ledger, lambda: hospital.wallet, x, hospital.staff_list) for x in (a, b))
+        hospital.dispatcher.staff = SimpleNamespace(enrol=lambda asked: a.despite_outage(partial(at_a.enrol, asked)))
+        with monkeypatch.context() as outage:
+            for staff in (at_a, at_b):
+                await staff.require_usable_list()
+                staff.tables.copy.update()
+                cut_off(staff.tables, outage)
+            await enrol(hospital, service, "bea", BEA)
+            assert not (await a.despite_outage(partial(at_a.listed, "bea"))).is_pending
+            for staff in (at_a, at_b):
+                assert await break_glass(staff, "bea")
+                with pytest.raises(Rejected, match="E_ROLE"):
+                    await break_glass(staff, "anna")
+        SpooledStaff(a).store_spooled()
+        assert spool.waiting(a) == 0 and not (await at_b.listed("bea")).is_pending
+        hospital.staff("anna,physician,,yes")
+        assert await at_b.check() == 1
 
 
 class Notes(dict):

@@ -201,3 +201,14 @@ async def test_an_unusable_list_is_reported_and_the_last_usable_one_counts(hospi
         with pytest.raises(Rejected, match="line 2: the column 'until' is not a date"):
             await service.check_staff_list()
         assert await hospital.dispatcher.staff.check() == 1
+
+
+async def test_an_earlier_role_is_revoked_although_the_database_has_lost_the_registration(
+    hospital: StagedCustodian,
+) -> None:
+    async with hospital.open() as service:
+        await enrol(hospital, service, "anna", ANNA)
+        hospital.dispatcher.staff.tables.delete(TABLE, [b"anna"])
+        hospital.staff("anna,nurse,,")
+        await enrol(hospital, service, "anna", ANNA)
+        assert (await service.reader(ANNA.account)).roles == ("nurse",)
