@@ -35,10 +35,19 @@ _NETWORK_URI = "5"
 _OK, _DENIED = "0", "8"
 
 
-def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId, details: Sequence[AccessDetail] = ()) -> bytes:
-    """Return the FHIR AuditEvents for an access log and then for its details, as a JSON collection Bundle."""
+def audit_bundle(
+    rows: Sequence[DescribedLine], chain: ChainId, details: Sequence[AccessDetail] = (), losses: Sequence[str] = ()
+) -> bytes:
+    """Return the FHIR AuditEvents for an access log and then for its details, as a JSON collection Bundle.
+
+    If there are sentences about lost entries, it begins with an OperationOutcome that has them.
+    """
     events = [*(event for row in rows for event in audit_events(row, chain)), *map(detail_event, details)]
     entries = [{"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event} for event in events]
+    if losses:
+        issues = [{"severity": "warning", "code": "incomplete", "details": {"text": one}} for one in losses]
+        outcome = {"resourceType": "OperationOutcome", "id": "gaps", "issue": issues}
+        entries.insert(0, {"fullUrl": f"{_URN}operation-outcome:gaps", "resource": outcome})
     bundle: Resource = {"resourceType": "Bundle", "type": "collection"}
     if entries:
         bundle["entry"] = entries

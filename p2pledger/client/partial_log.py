@@ -25,6 +25,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.log_format import PatientLogs
 from p2pledger.health_wire.api import GetLog, LogReply
 from p2pledger.health_wire.held_lines_api import HELD_LINES_MAX, GetHeldLines, HeldLinesReply
+from p2pledger.network.lines_api import NodeLines
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 from p2pledger.state.ordered import OrderedMap
 
@@ -62,6 +63,18 @@ async def available_parts(ledger: LedgerClient, pid: bytes) -> Export:
     return await _either(ledger, pid, whole, partial(_export, ledger))
 
 
+async def remaining_lines(ledger: LedgerClient, pid: bytes) -> LogReply | None:
+    """Return what is left of a log, for `check_partial_log`, or None if the whole log should be asked for.
+
+    That is so if no line is known to be missing, or if the few nodes that we know may yet fetch it from others.
+    """
+    own = await _own_lines(ledger)
+    if own is not None and (len(ledger.nodes) > ledger.epochs.faulty_max if own.missing else own.lost):
+        with suppress(Unavailable):
+            return await _Gathering(ledger, pid).reply()
+    return None
+
+
 def _export(ledger: LedgerClient, reply: LogReply) -> Export:
     check_partial_log(reply, ledger.epochs.charters)
     return export_from_reply(reply, ledger.founding, ledger.epochs.passages_to(reply.anchor))
@@ -92,10 +105,15 @@ async def _either(
 
 
 async def _lacks_lines(ledger: LedgerClient) -> bool:
+    own = await _own_lines(ledger)
+    return own is not None and bool(own.missing or own.lost)
+
+
+async def _own_lines(ledger: LedgerClient) -> NodeLines | None:
     with trio.move_on_after(_GLANCE_S), suppress(*FAULTS):
         status = await line_status(ledger)
-        return status is not None and bool(status.own.missing or status.own.lost)
-    return False
+        return None if status is None else status.own
+    return None
 
 
 class _Gathering:

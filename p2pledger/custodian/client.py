@@ -12,7 +12,7 @@ from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Cons
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.health_wire.api import Question, Reply
+from p2pledger.health_wire.api import LogReply, Question, Reply
 from p2pledger.health_wire.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
@@ -86,7 +86,8 @@ from p2pledger.vault.custodian_wire import (
     TakenReply,
     VersionsReply,
 )
-from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails, ListDetails, ListRemainingLines
+from p2pledger.vault.discovery_wire import BirthDate, GetBirthDate
 from p2pledger.vault.enrolment_wire import (
     ENTRIES_MAX,
     WAIT_MS_MAX,
@@ -571,6 +572,20 @@ class CustodianClient:
         """Forward a query about one of the organisation's patients (GetLog, GetConsents and so on) to its node."""
         reply = await self.links.ask(self.address, AskNode(encode(question)), NodeReply)
         return decode(_REPLY, reply.reply, limits.CLIENT_REPLY_BYTES_MAX)
+
+    async def remaining_lines(self, pid: bytes, lines: int, releases: int) -> LogReply | None:
+        """Return the page of a log with gaps that follows so many lines and reports, or None if it has none."""
+        try:
+            reply = await self.links.ask(self.address, ListRemainingLines(Bytes16(pid), lines, releases), NodeReply)
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            return None  # Release 0.4.0 serves only whole logs.
+        return decode(LogReply, reply.reply, limits.CLIENT_REPLY_BYTES_MAX) if reply.reply else None
+
+    async def birth_date(self, pid: bytes) -> str:
+        """Return the birth date of one of the organisation's patients, or an empty string if it is unknown."""
+        return (await self.links.ask(self.address, GetBirthDate(Bytes16(pid)), BirthDate)).date
 
     async def check_policies(
         self, reader: AccountKey, requests: Sequence[AccessRequest], cosigners: tuple[AccountKey, ...] = ()

@@ -39,7 +39,7 @@ from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.federation.aliases import Aliases
-from p2pledger.gateway.federation.discovery import PatientFinder
+from p2pledger.gateway.federation.discovery import Demographics, PatientFinder
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.folder import LABELS, STAFF
@@ -457,7 +457,7 @@ def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter
     """
     directory = parts.directory
     records = VaultReader(
-        list(_custodians(setup, parts.links, directory.custodian)),
+        list(_custodians(setup, parts.links, Demographics(directory, None))),
         directory,
         parts.sessions,
         locator=Locator(parts.hints, "vaults"),
@@ -499,30 +499,26 @@ def _sources(
             one.base,
             Aliases(one.name, one.base, hints),
             timeout_s,
-            TableLinks.to_gateway(reader),
+            TableLinks.to_gateway(reader, timeout_s),
         )
         for one, reader in zip(setup.remotes, remotes, strict=True)
         if one.is_merged
     ]
-    for vault in (
-        _custodians(setup, parts.links, directory.custodian) if upstream is not None and config.vault.merge else ()
-    ):
-        if vault.people and upstream is not None:
+    has_vaults = upstream is not None and config.vault.merge
+    for vault in _custodians(setup, parts.links, Demographics(directory, upstream)) if has_vaults else ():
+        if vault.people:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
             locator, aliases = Locator(hints, f"vault {name}"), Aliases(name, None, hints)
             vault_reader = VaultReader([vault], directory, parts.sessions, locator=locator, file_space=space)
-            links = TableLinks.to_vault(vault, directory, upstream)
-            others.append(
-                ChartSource(title, vault.custodian.organisation, vault_reader, None, aliases, timeout_s, links)
-            )
+            others.append(ChartSource(title, vault.custodian.organisation, vault_reader, None, aliases, timeout_s))
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
     return MergedReader(ours, others, locator=Locator(hints, "merged")) if others else own, remotes
 
 
-def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
+def _custodians(setup: GatewaySetup, links: FailoverLinks, ours: Demographics) -> Iterator[VaultCustodian]:
     """Yield the custodians, our own first, and register their failover replicas with time left to try them."""
     request_s = setup.config.limits.request_s
-    found = [VaultCustodian(own, setup.card.name, setup.config.vault.people)]
+    found = [VaultCustodian(ours.directory.custodian, setup.card.name, setup.config.vault.people)]
     for other in setup.custodians:
         custodian = CustodianClient(links, other.custodian_address, other.organisation)
         found.append(
@@ -534,7 +530,9 @@ def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient)
             links.failovers[address] = Failover(
                 organisation, setup.failover_replicas[organisation], timeout_s=0.3 * request_s
             )
-        yield replace(one, failover=links.failovers.get(address))
+        is_linked = one.is_foreign or ours.upstream is not None
+        rows = TableLinks.to_vault(ours, one.custodian, one.people, _OTHERS_SHARE * request_s) if is_linked else None
+        yield replace(one, failover=links.failovers.get(address), links=rows)
 
 
 async def _fetch_from_provider(http: httpx2.AsyncClient, url: str) -> bytes:

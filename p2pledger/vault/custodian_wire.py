@@ -22,7 +22,7 @@ from p2pledger.health.vocabulary import Handle, Month, Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 from p2pledger.primitives.limits import CLIENT_FRAME_BYTES_MAX
-from p2pledger.vault.details_wire import DetailsReply, GapsReply, KeepDetails, ListDetails, ListGaps
+from p2pledger.vault.details_wire import DetailsReply, GapsReply, KeepDetails, ListDetails, ListGaps, ListRemainingLines
 from p2pledger.vault.discovery_wire import DiscoveryReply, DiscoveryRequest
 from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
@@ -478,6 +478,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | KeepDetails
     | ListDetails
     | ListGaps
+    | ListRemainingLines
     | PortalRequest
     | EffectsRequest
     | EnrolmentRequest

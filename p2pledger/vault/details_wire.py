@@ -16,6 +16,8 @@ RECORDS_MAX = 1_000
 """The most records in one detail. A longer answer gets several details."""
 TEXT_MAX = 8_192
 """The longest text in a detail. A longer request is cut off, and ends with an ellipsis."""
+REMAINING_BYTES = 1024 * 1024
+"""A page of `ListRemainingLines` ends with the line that reaches this size."""
 DETAILS_BYTES = 512 * 1024
 """A message with details is full once it has this size."""
 
@@ -109,3 +111,17 @@ class GapsReply(Record, frozen=True, tag=381):
     """The periods, oldest first."""
 
     gaps: tuple[DetailGap, ...]
+
+
+class ListRemainingLines(Record, frozen=True, tag=382):
+    """Fetch a page of a patient's log that has gaps. Vaults of release 0.4.0 refuse it.
+
+    Reply: NodeReply, with a LogReply in which the lost lines are empty. A page that is not full is the last. The reply
+    is empty if no line is known to be lost.
+    """
+
+    pid: Bytes16
+    lines: U64
+    """How many lines to skip."""
+    releases: U64
+    """How many reports of released keys to skip."""

@@ -55,6 +55,27 @@ class ChartFound(Record, frozen=True, tag=255):
     """Empty unless the reader may see her personal details."""
 
 
+class ConfirmChart(Record, frozen=True, tag=383):
+    """Like `FindChart` with a pid, but release 0.4.0 refuses it instead of ignoring the birth date."""
+
+    question: FindChart
+
+
+class GetBirthDate(Record, frozen=True, tag=384):
+    """Get a patient's birth date, to have it compared elsewhere. For the own gateways. Reply: BirthDate.
+
+    Release 0.4.0 refuses it.
+    """
+
+    pid: Bytes16
+
+
+class BirthDate(Record, frozen=True, tag=384):
+    """A patient's birth date, which is empty if it is unknown."""
+
+    date: _Text
+
+
 class KeepEmergencyNote(Record, frozen=True, tag=256):
     """Store the calling patient's emergency summary in place of her earlier one. Reply: Done, once it is durable."""
 
@@ -79,5 +100,5 @@ class EmergencyNote(Record, frozen=True, tag=257):
     made_ms: Millis = Millis(0)
 
 
-DiscoveryRequest: TypeAlias = FindChart | KeepEmergencyNote | ReadEmergencyNote
-DiscoveryReply: TypeAlias = ChartFound | EmergencyNote
+DiscoveryRequest: TypeAlias = FindChart | ConfirmChart | GetBirthDate | KeepEmergencyNote | ReadEmergencyNote
+DiscoveryReply: TypeAlias = ChartFound | BirthDate | EmergencyNote

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from p2pledger.cli.common.connection import Connection, vault_of
 from p2pledger.i18n import ENGLISH, Language
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
 
 if TYPE_CHECKING:
@@ -117,9 +117,7 @@ class PatientLogExport:
         if form == "csv":
             return to_csv(rows, self.separator, loss_sentences(log, ENGLISH))
         if form == "fhir":
-            if not log.is_whole:
-                raise Unavailable(f"{log.warning}. AuditEvents cannot mark a gap; use another --format")
-            return audit_bundle(rows, self.connection.founding().chain, self.details)
+            return audit_bundle(rows, self.connection.founding().chain, self.details, loss_sentences(log, ENGLISH))
         return self._accounting(form, log, rows, since_ms, addresses, suspensions, font)
 
     def _accounting(

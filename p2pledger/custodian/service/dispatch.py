@@ -41,6 +41,7 @@ from p2pledger.custodian.service.reader_notes import ReaderNotes
 from p2pledger.custodian.service.record_filters import RecordFilters, SearchableElements
 from p2pledger.custodian.service.record_ids import RecordIds
 from p2pledger.custodian.service.release_judge import ReleaseJudge
+from p2pledger.custodian.service.remaining_lines import remaining_page
 from p2pledger.custodian.service.request_rules import Senders, node_request, patient_in, refusal, rule_for
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
@@ -111,8 +112,16 @@ from p2pledger.vault.custodian_wire import (
     TakeFilePart,
     TakeIn,
 )
-from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps
-from p2pledger.vault.discovery_wire import DiscoveryRequest, FindChart, KeepEmergencyNote, ReadEmergencyNote
+from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
+from p2pledger.vault.discovery_wire import (
+    BirthDate,
+    ConfirmChart,
+    DiscoveryRequest,
+    FindChart,
+    GetBirthDate,
+    KeepEmergencyNote,
+    ReadEmergencyNote,
+)
 from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     ConsentsDescription,
@@ -333,7 +342,7 @@ class CustodianDispatcher:
                 return await self._details.answer(request, is_for_patient=caller.gateway not in self._own)
             case PrepareOpening() | OpenSummary() | ShowSummary():
                 return await self.summaries.answer(request)
-            case AskNode():
+            case AskNode() | ListRemainingLines():
                 return await self._forward_to_node(request)
             case NameHandles():
                 handles = Handles(self._wallet.custodian, request.pid)
@@ -376,6 +385,10 @@ class CustodianDispatcher:
         match request:
             case FindChart():
                 return await self._discovery.find(caller.key, request)
+            case ConfirmChart():
+                return await self._discovery.find(caller.key, request.question)
+            case GetBirthDate():
+                return BirthDate(await self.identities.birth_date(request.pid))
             case KeepEmergencyNote():
                 await self.summaries.keep(request)
                 return Done()
@@ -520,10 +533,12 @@ class CustodianDispatcher:
                 return ProposalsReply(await self._proposals.drafts(request.pid))
         assert_never(request)
 
-    async def _forward_to_node(self, request: AskNode) -> NodeReply:
-        asked = node_request(request)
+    async def _forward_to_node(self, request: AskNode | ListRemainingLines) -> NodeReply:
+        asked = node_request(request) if isinstance(request, AskNode) else request
         if asked.pid is None or not await self._is_ours(asked.pid):
             raise Rejected(Code.E_ROLE, "an organisation can only ask about its own patients")
+        if isinstance(asked, ListRemainingLines):
+            return await remaining_page(self._ledger(), asked)
         if isinstance(asked, GetConsents):  # Subscriptions only compare the list, so policies need not prevent this.
             return NodeReply(encode(ConsentsReply(0, tuple(map(encode, await self._ledger().consents(asked.pid))))))
         if isinstance(asked, CheckPolicies) and (checks := await check_on_copy(self._ledger(), asked)) is not None:

@@ -13,8 +13,8 @@ from p2pledger.primitives.codec import Shape, decode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault import custodian_wire as wire
-from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps
-from p2pledger.vault.discovery_wire import FindChart, KeepEmergencyNote, ReadEmergencyNote
+from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
+from p2pledger.vault.discovery_wire import ConfirmChart, FindChart, GetBirthDate, KeepEmergencyNote, ReadEmergencyNote
 from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     DescribeConsents,
@@ -85,6 +85,7 @@ _TABLE = (
     (FetchRecords | FetchOwn | FetchOwnPart | ProxyRequest, ANYBODY, ANSWERED),
     (wire.ListAllowed | wire.ListChanged | wire.ListVersions, OWN | PARTNER | PATIENT, ANSWERED),
     (ListPage | ListSummaryPage | wire.ListCosigned | FindCosigners | FindChart, OWN | PARTNER, ANSWERED),
+    (ConfirmChart, OWN | PARTNER, ANSWERED),
     (FilterRecords, OWN | PARTNER | PATIENT, ANSWERED),
     (FetchWithKeys | AskOwnKeys, OWN, ANSWERED),
     (wire.ListDoubts, OWN | PARTNER | PATIENT, ANSWERED),
@@ -102,7 +103,7 @@ _TABLE = (
     (wire.ProposeConsent | wire.ProposeEnd | wire.ListProposed, OWN | PATIENT, FAILS),
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
-    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers, OWN, ANSWERED),
+    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | GetBirthDate, OWN, ANSWERED),
     (EnrolPatients | EnrolWithDetails | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),
     (ExchangeSpareKeys, OWN | PATIENT, FAILS),
@@ -118,7 +119,7 @@ _TABLE = (
     (wire.KeepSlip | ReadEmergencyNote, OWN | PARTNER, ANSWERED),
     (KeepEmergencyNote, PATIENT, FAILS),
     # The log
-    (KeepDetails, OWN, FAILS),
+    (KeepDetails | ListRemainingLines, OWN, FAILS),
     (ListDetails, OWN | PATIENT | MERGED, FAILS),
     (ListGaps, OWN | PATIENT | MERGED, FAILS),
     (wire.AskNode | wire.ListSlips | PatientPrivacyRequest, OWN | PATIENT, FAILS),

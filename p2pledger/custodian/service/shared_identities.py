@@ -60,6 +60,10 @@ class SharedIdentities:
 
         return await trio.to_thread.run_sync(read) if self._systems else SharedIdentity()
 
+    async def birth_date(self, pid: bytes) -> str:
+        """Return a patient's birth date, or an empty string if it is unknown."""
+        return (await trio.to_thread.run_sync(self._describe, pid))[1]
+
     async def holders(self, identifiers: Collection[Identifier]) -> list[bytes]:
         """Return the patients who have one of these shared identifiers. Raise Unavailable if that is not known yet."""
         is_complete = False

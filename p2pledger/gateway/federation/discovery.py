@@ -7,6 +7,7 @@ only if the chart is open to that reader, so a patient who has not consented loo
 
 import re
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from p2pledger.fhir.spans import ExtractedResource
@@ -26,6 +27,7 @@ from p2pledger.http.federation_wire import (
     PatientFound,
 )
 from p2pledger.moved import names_of
+from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Bytes16
 
 BY_PID = ""
@@ -46,11 +48,22 @@ class Demographics:
         """Return the patient's identifiers in these systems, and the birth date if it is known. Raises RequestError."""
         if self.upstream is None:
             known, birth_date = await self.directory.identifiers(f"{self.directory.people}|{patient}"), ""
+            with suppress(Rejected):  # A vault service of release 0.4.0 does not tell.
+                birth_date = await self.birth_date(patient)
         else:
             item = await _patient(self.upstream, patient)
             known, birth_date = ((), "") if item is None else (_identifiers(item), _birth_date(item))
         shared = [one for one in known if one[0] in systems and len(one[1]) <= TEXT_MAX][:IDENTIFIERS_MAX]
         return tuple(shared), birth_date if shared else ""
+
+    async def birth_date(self, patient: str) -> str:
+        """Return the patient's birth date in our own records, or an empty string if they have none."""
+        if self.upstream is not None:
+            item = await _patient(self.upstream, patient)
+            return "" if item is None else _birth_date(item)
+        custodian = self.directory.custodian
+        pid = await self.directory.pid_at(custodian.organisation, self.directory.people, patient)
+        return await custodian.birth_date(pid or _NO_PID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +83,7 @@ class PatientFinder:
         if pid is None or not matches:
             return PatientFound(None)
         is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.directory.merged(ids[0])}
-        if not is_one_person or not any(_may_be_same(request.birth_date, _birth_date(one)) for one in matches):
+        if not is_one_person or not any(may_be_born_on(one, request.birth_date) for one in matches):
             return PatientFound(None, is_doubtful=True)
         return PatientFound(Bytes16(pid))
 
@@ -115,12 +128,6 @@ class PatientFinder:
         return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(requester)
 
 
-async def birth_date_of(upstream: Upstream, patient: str) -> str:
-    """Return a patient's birth date on our server, or an empty string if it is unknown. Raises RequestError."""
-    item = await _patient(upstream, patient)
-    return "" if item is None else _birth_date(item)
-
-
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:
     try:
         item = await upstream.read("Patient", valid_id(patient))
@@ -146,9 +153,9 @@ def _birth_date(patient: ExtractedResource) -> str:
     return str(patient.resource.get("birthDate") or "")[:10]
 
 
-def _may_be_same(one: str, other: str) -> bool:
-    """Return whether two birth dates agree as far as both are known."""
-    return one.startswith(other) or other.startswith(one)
+def may_be_born_on(patient: ExtractedResource, date: str) -> bool:
+    """Return whether a Patient's birth date agrees with this one as far as both are known."""
+    return date.startswith(born := _birth_date(patient)) or born.startswith(date)
 
 
 __getattr__ = names_of(__name__)

@@ -138,7 +138,7 @@ class ConsentHandler:
     async def _release_consent(self, query: RecordQuery, patient: str, identifier: str, basis: Basis) -> Released:
         pid = await self._pid(query, patient)
         records = LedgerRecords(self.directory.custodian, self.directory.ledger)
-        every = await records.of_type(query, "Consent", patient, pid, await self.directory.chart(pid))
+        every = await records.consents(patient, pid, await self.directory.chart(pid))
         found = Grant(basis, pid).for_records([one for one in every if one.resource["id"] == identifier][:1], patient)
         page = gate.select_granted(query, found)
         if not page.records:

@@ -20,6 +20,7 @@ from p2pledger.gateway.operations.subscription_store import EndpointCheck, Subsc
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.sources.ledger import authorised_pid
+from p2pledger.health.access.log import decode_head
 from p2pledger.health_wire.api import ConsentsReply, GetConsents, GetLog, LogReply
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -33,8 +34,8 @@ PAUSE_FIRST_MS, PAUSE_MAX_MS = 10_000, 3_600_000
 FAILURES_MAX = 32
 _NOTIFICATIONS_AT_ONCE = 8
 _TIMEOUT_S = 10.0
-_NO_RELEASES = 2**62
-"""A position beyond the end of every list of key releases, so that the node sends none."""
+_BEYOND = 2**62
+"""A position beyond the end of every log, so that the node sends no lines."""
 _log = structlog.get_logger()
 
 
@@ -119,13 +120,11 @@ class SubscriptionSender:
 
     async def _log_length(self, pid: Bytes16, known: int) -> int:
         """Return the length of a patient's log at the last checkpoint, which is what a search for AuditEvents finds."""
-        while True:
-            reply = await self._directory.custodian.ask_node(GetLog(0, pid, known + 1, _NO_RELEASES))
-            if not isinstance(reply, LogReply):
-                raise Unavailable("this organisation's node did not return the access log")
-            if not reply.lines:
-                return known
-            known += len(reply.lines)
+        # Only the head is asked for, so that a lost line does not end the notifications.
+        reply = await self._directory.custodian.ask_node(GetLog(0, pid, _BEYOND, _BEYOND))
+        if not isinstance(reply, LogReply):
+            raise Unavailable("this organisation's node did not return the access log")
+        return max(known, 0 if reply.head is None else decode_head(reply.head).count)
 
     async def _consents_hash(self, pid: Bytes16) -> str:
         """Return a hash of a patient's consents, including those that are waiting for a signature."""

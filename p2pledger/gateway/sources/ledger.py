@@ -15,6 +15,7 @@ from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.balp import audit_events
 from p2pledger.audit.balp_details import detail_event
 from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
+from p2pledger.audit.gaps import loss_sentences
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html
 from p2pledger.client.ledger import LedgerClient
@@ -22,7 +23,7 @@ from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
-from p2pledger.gateway.disclosure.access_log import proven_log
+from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -33,6 +34,7 @@ from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.sources.consent_resources import consent_resources
 from p2pledger.http.errors import RequestError
+from p2pledger.i18n import ENGLISH
 from p2pledger.vault.custodian_wire import ProposedConsent
 from p2pledger.vault.details_wire import AccessDetail
 
@@ -44,24 +46,22 @@ class LedgerRecords:
     custodian: CustodianClient
     ledger: LedgerClient
 
-    async def of_type(
-        self, query: RecordQuery, resource_type: str, patient: str, pid: bytes, chart: Chart
-    ) -> list[ExtractedResource]:
-        """Return a patient's consents or audit events, newest first."""
-        if resource_type == "Consent":
-            found = consent_resources(chart, patient, self.custodian.organisation)
-            waiting = [one for one in await self.custodian.proposed(pid) if one.document is not None]
-            found = [proposed_consent(one) for one in waiting] + found
-        else:
-            found = await self._events(query, patient, pid, chart)
-        return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
+    async def consents(self, patient: str, pid: bytes, chart: Chart) -> list[ExtractedResource]:
+        """Return a patient's consents, newest first."""
+        found = consent_resources(chart, patient, self.custodian.organisation)
+        waiting = [one for one in await self.custodian.proposed(pid) if one.document is not None]
+        return _extracted([proposed_consent(one) for one in waiting] + found)
 
-    async def _events(self, query: RecordQuery, patient: str, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
-        details = await self._details(query, pid)
-        rows = await self._rows(await proven_log(self.custodian, self.ledger, pid), chart, details)
+    async def events(
+        self, query: RecordQuery, patient: str, pid: bytes, chart: Chart
+    ) -> tuple[list[ExtractedResource], list[str]]:
+        """Return a patient's audit events, newest first, and a sentence for each gap in her log."""
+        details, log = await self._details(query, pid), await log_with_gaps(self.custodian, self.ledger, pid)
+        rows = await self._rows(log, chart, details)
         events = [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain, patient)]
         events += (detail_event(one, patient) for one in reversed(details))
-        return sorted(events, key=lambda event: datetime.fromisoformat(event["recorded"]), reverse=True)
+        events.sort(key=lambda event: datetime.fromisoformat(event["recorded"]), reverse=True)
+        return _extracted(events), loss_sentences(log, ENGLISH)
 
     async def _details(self, query: RecordQuery, pid: bytes) -> list[AccessDetail]:
         """Return the patient's access details, including those that this gateway had not yet delivered."""
@@ -72,11 +72,11 @@ class LedgerRecords:
 
     async def accounting(self, query: RecordQuery, pid: bytes, chart: Chart) -> bytes:
         """Return the accounting of disclosures for the last six years, in HTML (F-14)."""
-        log = await proven_log(self.custodian, self.ledger, pid)
+        log = await log_with_gaps(self.custodian, self.ledger, pid)
         organisation, _ = (await self.ledger.organisations())[self.custodian.organisation]
         rows, chain = await self._rows(log, chart, await self._details(query, pid)), self.ledger.founding.chain
         return to_html(
-            account(ProvenLog(pid, organisation, chain, log.height, log.proven_ms, rows), chart.setting.time_ms)
+            account(ProvenLog(pid, organisation, chain, log.height, log.proven_ms, rows, log), chart.setting.time_ms)
         )
 
     async def _rows(self, log: VerifiedLog, chart: Chart, details: Sequence[AccessDetail]) -> list[DescribedLine]:
@@ -93,10 +93,18 @@ async def search_ledger(
     """Return a page of a patient's audit events or consents. Raise as `authorised_pid` does."""
     pid = await authorised_pid(directory, query, patient)
     records = LedgerRecords(directory.custodian, directory.ledger)
-    items = await records.of_type(query, resource_type, patient, pid, await directory.chart(pid))
+    chart = await directory.chart(pid)
+    if resource_type == "Consent":
+        items, losses = await records.consents(patient, pid, chart), list[str]()
+    else:
+        items, losses = await records.events(query, patient, pid, chart)
     found = search.results(items, lambda item: item.resource)
     grant = Grant(ledger_basis(query), pid)
-    return gate.select_granted(query, grant.for_records(found, patient), part, [grant])
+    return gate.select_granted(query, grant.for_records(found, patient), part, [grant]).with_warnings(losses)
+
+
+def _extracted(resources: Sequence[dict[str, Any]]) -> list[ExtractedResource]:
+    return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in resources]
 
 
 def ledger_basis(query: RecordQuery) -> Basis:

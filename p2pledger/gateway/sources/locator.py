@@ -29,6 +29,7 @@ def _latest_visits(new: Hint, old: Hint) -> Hint:
 _LOCATIONS = HintTable("locations", _LIFETIME_S, texts_max=600_000)
 _RECENT_CHARTS = HintTable("recent charts", _LIFETIME_S, texts_max=100_000, combine=_latest_visits)
 _CHARTS_WITH_ID = HintTable("charts with id", _LIFETIME_S, texts_max=300_000, combine=_latest_visits)
+_CURRENT_CHART = HintTable("current chart", _LIFETIME_S, texts_max=100_000)
 _SHARED_IDS = HintTable("shared ids", 365 * 24 * 3600, texts_max=100_000, is_constant=True)
 
 
@@ -107,3 +108,13 @@ class Locator:
         """Return the patients whose charts the caller has last opened for this purpose, the latest first."""
         found = await self.hints.find(_RECENT_CHARTS, [(self.source, query.caller.subject, purpose)])
         return [visit.partition(" ")[2] for visits in found.values() for visit in visits]
+
+    def note_current(self, query: RecordQuery, patient: str) -> None:
+        """Remember that the caller has turned to this patient, whether or not her chart opens."""
+        if query.caller.patient is None:
+            self.hints.note(_CURRENT_CHART, {(self.source, query.caller.subject): (patient,)})
+
+    async def current_chart(self, query: RecordQuery) -> str | None:
+        """Return the patient whom the caller has last asked for, if that is still known."""
+        found = await self.hints.find(_CURRENT_CHART, [(self.source, query.caller.subject)])
+        return next((hint[0] for hint in found.values()), None)

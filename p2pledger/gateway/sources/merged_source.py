@@ -17,18 +17,16 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.errors import INTERNAL_ERROR, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
-from p2pledger.gateway.search.paging import Slice
+from p2pledger.gateway.search.paging import WHOLE, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.gateway.sources.table_links import TableLinks
+from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _REFUSED = "The ledger or a vault service refuses this request."
-_LINK_SHARE = 0.15
-"""The part of a source's timeout for comparing birth dates. It leaves time to turn to a failover replica."""
 _log = structlog.get_logger()
 
 
@@ -81,6 +79,7 @@ class ChartSource:
     """None for our own source, whose ids stay as they are."""
     timeout_s: float = math.inf
     links: TableLinks | None = None
+    """For another gateway. A vault's reader checks its own links."""
 
     def merged_name(self, name: str) -> str:
         """Return the name in the merged order for a name in this source's order. Both begin with the type."""
@@ -108,8 +107,9 @@ class ChartSource:
             parameters = translated
         try:
             with trio.fail_after(self.timeout_s):
-                doubts = await self._check_link(search)
+                is_settled = self.links is None or await self.links.ask_source(search.query, search.patient)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
+            doubts = [] if is_settled else await self._compare_record(search)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
         except (RequestError, P2PLedgerError, ExceptionGroup) as error:
@@ -123,9 +123,14 @@ class ChartSource:
         ranks = {} if part.ranking is None else {self.merged_name(key): part.ranking.ranks[key] for key in shown.order}
         return SourceAnswer(self, self._with_our_ids(search, shown.with_warnings(doubts)), ranks)
 
-    async def _check_link(self, search: ChartSearch) -> list[str]:
-        within_s = _LINK_SHARE * self.timeout_s
-        return [] if self.links is None else await self.links.check(search.query, search.patient, within_s)
+    async def _compare_record(self, search: ChartSearch) -> list[str]:
+        """Compare the birth date of a source that has not done so itself. Return a warning if that fails."""
+
+        async def read() -> Sequence[ExtractedResource]:
+            return (await self.records.search(search.query, ["Patient"], search.patient, [], WHOLE)).items
+
+        assert self.links is not None
+        return [] if await self.links.compare_record(search.query, search.patient, read) else [UNCOMPARED]
 
     async def file(self, query: RecordQuery, alias: str) -> Page:
         """Return one of another source's files, by our id for it. Raises RequestError."""

@@ -1,11 +1,12 @@
 """Compare birth dates before another source's chart is merged in by a row of the identifier table.
 
-A wrong row would show another person's records as our patient's. The other source makes the comparison, and answers
-only if its chart is open to the reader. It is asked about a random pid if there is no row, so that a closed chart takes
-as many requests as none. A source of release 0.4.0 or earlier never finds a difference.
+A wrong row would show another person's records as our patient's. The other source makes the comparison before any
+access, and answers only if its chart is open to the reader. It is asked about a random pid if there is no row, so that
+a closed chart takes as many requests as none. A source of release 0.4.0 and a failover replica cannot compare, so the
+gateway reads their Patient record instead.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,76 +16,93 @@ from typing import Literal
 import trio
 from cachetools import TTLCache
 
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
-from p2pledger.gateway.federation.discovery import BY_PID, birth_date_of
+from p2pledger.gateway.federation.discovery import BY_PID, Demographics, may_be_born_on
 from p2pledger.gateway.federation.exchange import Exchange, OldRelease
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
-from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.remote import DOUBTFUL, RemoteGatewayReader
-from p2pledger.gateway.sources.vault import VaultCustodian
-from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import RequestError
 from p2pledger.http.federation_wire import FindPatient
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import Bytes16, Millis
-from p2pledger.vault.discovery_wire import ChartFound, FindChart, SharedIdentity
+from p2pledger.vault.discovery_wire import ChartFound, ConfirmChart, FindChart, SharedIdentity
 
 Outcome = Literal["found", "none", "doubtful", "unsupported"]
+UNCOMPARED = "The birth dates could not be compared. Check that the other source's records are this patient's."
 _REMEMBERED_MAX, _REMEMBERED_S = 10_000, 300
-_UNCOMPARED = "The birth dates could not be compared just now. Check that these records are this patient's."
+_TIME_SHARE = 0.15
+"""The part of a source's timeout for each attempt to compare. It leaves time to turn to a failover replica."""
+_Row = tuple[str, bytes | None]
 
 
 @dataclass(frozen=True, slots=True)
 class TableLinks:
     """The rows that link our patients to one other source."""
 
-    directory: MemberDirectory
-    upstream: Upstream
+    ours: Demographics
     organisation: bytes
     system: str
     compare: Callable[[Requester, Bytes16, str], Awaitable[Outcome]]
     """Asks the source whether its patient with this pid was born on this date."""
+    timeout_s: float
     _birth_dates: ExpiringCache[str, str] = field(default_factory=ExpiringCache)
-    _agreed: TTLCache[tuple[str, bytes | None], bool] = field(
+    _agreed: TTLCache[_Row, bool] = field(
         default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
     )
 
     @staticmethod
-    def to_gateway(reader: RemoteGatewayReader) -> "TableLinks | None":
-        """Return the links to another member's server, unless it has no rows or we have no birth dates."""
-        if reader.upstream is None or not (remote := reader.remote).people:
+    def to_gateway(reader: RemoteGatewayReader, timeout_s: float) -> "TableLinks | None":
+        """Return the links to another member's server, unless it has no rows."""
+        if not (remote := reader.remote).people:
             return None
-        compare = partial(_at_gateway, reader)
-        return TableLinks(reader.directory, reader.upstream, remote.organisation, remote.people, compare)
+        ours = Demographics(reader.directory, reader.upstream)
+        return TableLinks(ours, remote.organisation, remote.people, partial(_at_gateway, reader), timeout_s)
 
     @staticmethod
-    def to_vault(vault: VaultCustodian, directory: MemberDirectory, upstream: Upstream) -> "TableLinks":
+    def to_vault(ours: Demographics, custodian: CustodianClient, system: str, timeout_s: float) -> "TableLinks":
         """Return the links to a vault."""
-        return TableLinks(directory, upstream, vault.custodian.organisation, vault.people, partial(_at_vault, vault))
+        return TableLinks(ours, custodian.organisation, system, partial(_at_vault, custodian), timeout_s)
 
-    async def check(self, query: RecordQuery, patient: str, within_s: float) -> list[str]:
-        """Raise DOUBTFUL if the birth dates differ. Return a warning if an outage keeps them from being compared."""
-        if not query.is_about(patient):
-            return []
-        pid, outcome = await self.directory.pid_at(self.organisation, self.system, patient), None
-        if (patient, pid) in self._agreed:
-            return []
-        with trio.move_on_after(within_s), suppress(RequestError, P2PLedgerError):
-            requester = await requester_of(query, await self.directory.reader(query.caller), self.directory, ACCESS_MS)
+    async def ask_source(self, query: RecordQuery, patient: str) -> bool:
+        """Have the source compare birth dates, and return whether that settles it. Raise DOUBTFUL if they differ."""
+        if not query.is_about(patient) or (row := await self._row(patient)) in self._agreed:
+            return True
+        directory, pid, born, outcome = self.ours.directory, row[1], None, None
+        with trio.move_on_after(_TIME_SHARE * self.timeout_s), suppress(RequestError, P2PLedgerError):
+            requester = await requester_of(query, await directory.reader(query.caller), directory, ACCESS_MS)
             born = await self._birth_date(patient, query.now_ms)
             outcome = await self.compare(requester, Bytes16(pid or token_bytes(16)), born if pid else "")
         if outcome == "doubtful":
             raise RequestError(DOUBTFUL)
         if outcome == "found":
-            self._agreed[patient, pid] = True
-        return [_UNCOMPARED] if pid and outcome is None else []
+            self._agreed[row] = True
+        return outcome == "found" or pid is None or born == ""
+
+    async def compare_record(
+        self, query: RecordQuery, patient: str, read: Callable[[], Awaitable[Sequence[ExtractedResource]]]
+    ) -> bool:
+        """Do the same with the source's Patient records, as far as `read` can get them for this reader."""
+        theirs: Sequence[ExtractedResource] = ()
+        with trio.move_on_after(2 * _TIME_SHARE * self.timeout_s), suppress(RequestError, P2PLedgerError):
+            born, theirs = await self._birth_date(patient, query.now_ms), await read()
+        if not theirs:
+            return False
+        if not any(may_be_born_on(one, born) for one in theirs):
+            raise RequestError(DOUBTFUL)
+        self._agreed[await self._row(patient)] = True
+        return True
+
+    async def _row(self, patient: str) -> _Row:
+        return patient, await self.ours.directory.pid_at(self.organisation, self.system, patient)
 
     async def _birth_date(self, patient: str, now_ms: int) -> str:
         async def ask() -> tuple[int, str]:
-            return now_ms + 1000 * _REMEMBERED_S, await birth_date_of(self.upstream, patient)
+            return now_ms + 1000 * _REMEMBERED_S, await self.ours.birth_date(patient)
 
         return await self._birth_dates.get(patient, now_ms, ask)
 
@@ -100,12 +118,7 @@ async def _at_gateway(reader: RemoteGatewayReader, requester: Requester, pid: By
     return "doubtful" if found.is_doubtful else "found" if found.pid else "none"
 
 
-async def _at_vault(vault: VaultCustodian, requester: Requester, pid: Bytes16, born: str) -> Outcome:
-    custodian, keys = vault.custodian, requester.keys
+async def _at_vault(custodian: CustodianClient, requester: Requester, pid: Bytes16, born: str) -> Outcome:
+    keys = requester.keys
     request = FindChart(Bytes16(keys.organisation), requester.purpose, pid, SharedIdentity(birth_date=born))
-    try:
-        return (await custodian.links.ask(custodian.address, request, ChartFound, keys.signing)).outcome
-    except Rejected as error:
-        if error.code is not Code.E_FORMAT:
-            raise
-        return "unsupported"
+    return (await custodian.links.ask(custodian.address, ConfirmChart(request), ChartFound, keys.signing)).outcome

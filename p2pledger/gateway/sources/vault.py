@@ -35,6 +35,7 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
+from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.same_ids import (
     PARTIES,
     SeveralRecords,
@@ -44,6 +45,7 @@ from p2pledger.gateway.sources.same_ids import (
     several_records,
 )
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
+from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
     ChartChoice,
@@ -92,6 +94,8 @@ _IDS_SHARE = 0.25
 """The part of a custodian's timeout that a request waits to learn about shared ids. It waits for the list too."""
 _NO_PID = bytes(16)
 _SILENT = "does not answer just now"
+_SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
+_UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
 _TOO_OLD = "runs a release that cannot take a second signature, so its records are missing. Ask again without one"
 
 
@@ -108,6 +112,8 @@ class VaultCustodian:
     failover: Failover | None = None
     is_foreign: bool = False
     """Whether the custodian is a different organisation from the one that runs the gateway."""
+    links: TableLinks | None = None
+    """Checks that its patient is ours. None for the vault whose records say who our patient is."""
 
     @property
     def may_be_from_replica(self) -> bool:
@@ -154,6 +160,8 @@ class VaultReader:
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
+        if self._missing is None and (named := path[1] if path[0] == "Patient" else query.chart):
+            self.locator.note_current(query, named)
         with self._one_read() as reader:
             if path[0] == "Binary":
                 return await _with_retry(lambda: reader._file(query, path[1]))
@@ -319,10 +327,10 @@ class VaultReader:
     ) -> Holding:
         kinds, merged = types_listed_as(kind), list[bytes]()
 
-        async def ask(custodian: CustodianClient, pid: bytes) -> list[Listed]:
-            records, others = await self.sessions.listed(requester, custodian, pid)
+        async def ask(vault: VaultCustodian, pid: bytes) -> list[Listed]:
+            records, others = await self.sessions.listed(requester, vault.custodian, pid)
             merged.extend(others)
-            return [Listed(custodian, pid, one) for one in records]
+            return [Listed(vault.custodian, pid, one) for one in records]
 
         listed, _ = await self._ask_vaults(query, requester, patient, ask)
         of_type = (one for one in listed if one.record.resource_type in kinds)
@@ -412,6 +420,7 @@ class VaultReader:
         part: Slice,
     ) -> Page:
         """Search a patient's records at all custodians, newest first. Refuse if the reader may see nothing."""
+        self.locator.note_current(query, patient)
         return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
 
     async def _search(
@@ -441,10 +450,13 @@ class VaultReader:
     ) -> tuple[list[Readable], list[str]]:
         """Return what the reader may read of a chart, with warnings about what may be missing, or refuse."""
         readable, missing = await self._readable(query, requester, patient)
+        if not readable and _SOMEBODY_ELSE in missing.values():
+            raise RequestError(DOUBTFUL)
         if not readable:
             raise refusal(query, await self.directory.member(query.caller))
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
-        copied = (vault.name for vault in self.vaults if vault.may_be_from_replica and vault.name not in missing)
+        listed = (vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED))
+        copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
@@ -534,23 +546,47 @@ class VaultReader:
     async def _readable(
         self, query: RecordQuery, requester: Requester, patient: str
     ) -> tuple[list[Readable], dict[str, str]]:
-        """Return what the reader may read at all custodians, and why each of those that gave no list did not."""
-        readable, missing = await self._ask_vaults(
-            query,
-            requester,
-            patient,
-            lambda custodian, pid: self.sessions.records(requester, custodian, (patient, pid), query.now_ms),
-        )
+        """Return what the reader may read at all custodians, and what is wrong with any custodian's list."""
+        doubts = dict[str, str]()
+
+        async def ask(vault: VaultCustodian, pid: bytes) -> Sequence[Readable]:
+            records, doubt = await self._list_if_same_person(query, requester, vault, (patient, pid))
+            if doubt:
+                doubts[vault.name] = doubt
+            return records
+
+        readable, missing = await self._ask_vaults(query, requester, patient, ask)
         if readable and query.caller.patient is None:
             self.locator.note_chart(query, requester.purpose, patient)
-        return readable, missing
+        return readable, missing | doubts
+
+    async def _list_if_same_person(
+        self, query: RecordQuery, requester: Requester, vault: VaultCustodian, chart: tuple[str, bytes]
+    ) -> tuple[Sequence[Readable], str]:
+        """Return a custodian's list unless its patient has another birth date, and any doubt about who she is."""
+        links, patient = vault.links, chart[0]
+
+        async def read_patient() -> list[ExtractedResource]:
+            wanted = {_version_key(one): one for one in records if one.record.resource_type == "Patient"}
+            return [one.item for one in await self._open(query, requester, patient, wanted)]
+
+        try:
+            is_settled = links is None or await links.ask_source(query, patient)
+            records: Sequence[Readable] = await self.sessions.records(requester, vault.custodian, chart, query.now_ms)
+            if links is None or is_settled or not records or await links.compare_record(query, patient, read_patient):
+                return records, ""
+        except RequestError as failure:
+            if failure.fault is not DOUBTFUL:
+                raise
+            return [], _SOMEBODY_ELSE
+        return records, _UNCOMPARED
 
     async def _ask_vaults(
         self,
         query: RecordQuery,
         requester: Requester,
         patient: str,
-        ask: Callable[[CustodianClient, bytes], Awaitable[Sequence[T]]],
+        ask: Callable[[VaultCustodian, bytes], Awaitable[Sequence[T]]],
     ) -> tuple[list[T], dict[str, str]]:
         """Join the lists that `ask` gets for the patient's pid at each custodian, and say why any gave none.
 
@@ -561,8 +597,10 @@ class VaultReader:
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
                 with trio.fail_after(vault.timeout_s):
+                    if pid is None and vault.links is not None:
+                        await vault.links.ask_source(query, patient)
                     if pid is not None:
-                        found[vault.name] = await ask(vault.custodian, pid)
+                        found[vault.name] = await ask(vault, pid)
                     elif requester.colleague is not None:
                         with suppress(Rejected):
                             await listing_of(requester, vault.custodian, _NO_PID, b"")

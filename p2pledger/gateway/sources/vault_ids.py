@@ -4,8 +4,9 @@ Charts that came from different servers can use the same id. A request can name 
 the reader's hints and open charts say where to look, but not what she means, since the id may come from an old link or
 from a colleague. So the custodians are asked whether another chart uses the id (`custodian/service/record_ids.py`), and
 the gateway remembers each id that one does. If a custodian cannot tell, an id is served only if it is not among those,
-and the reader has met it in exactly one chart. To spare readers a refusal, a link to a file names its chart unless all
-custodians confirm its id.
+and the reader has met it in exactly one chart. That is still a guess, and so is an id that she has not met: it may
+be a reference to a record that her patient's chart lacks. So a guess never leaves the patient whom she last asked for.
+To spare readers a refusal, a link to a file names its chart unless all custodians confirm its id.
 """
 
 import json
@@ -233,9 +234,19 @@ class ChartChoice:
         if sharing.shared:
             return _AMBIGUOUS
         is_only_chart_met = {*meant} == {chart.patient} and self.locator.is_complete
-        if self.version == UNNAMED_VERSION:
-            return _UNCONFIRMED if not sharing.is_confirmed else None if is_only_chart_met else _AMBIGUOUS
-        return None if sharing.is_confirmed or is_only_chart_met else _UNCONFIRMED
+        if sharing.is_confirmed and is_only_chart_met:
+            return None
+        may_guess = self.version != UNNAMED_VERSION and (sharing.is_confirmed or is_only_chart_met)
+        if may_guess and await self._is_current(chart.patient):
+            return None
+        return _AMBIGUOUS if sharing.is_confirmed else _UNCONFIRMED
+
+    async def _is_current(self, patient: str) -> bool:
+        """Return whether a record of this chart fits the patient whom the reader has last asked for."""
+        if (current := await self.locator.current_chart(self.query)) in (None, patient):
+            return True
+        other = await self.look(str(current))
+        return patient in other.duplicates or (self.kind in CORE_DIRECTORY and bool(other.records))
 
     async def _refuse(self, fault: Fault, patients: Sequence[str]) -> NoReturn:
         """Raise the fault, unless it would reveal a record that the reader may not see in any of these charts."""

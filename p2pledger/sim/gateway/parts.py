@@ -71,6 +71,9 @@ class Custodian:
     async def staff_subject(self, account: AccountKey) -> None:
         """Know nobody, so that the journal's own note of a reader is needed."""
 
+    async def remaining_lines(self, pid: bytes, lines: int, releases: int) -> None:
+        """Know of no lost line."""
+
     async def ask_node(self, request: GetLog) -> LogReply:
         try:
             return await self._ledger.ask_one(self._ledger.nodes[0], request, LogReply)

@@ -326,6 +326,18 @@ class Links:
         return await self.real.ask(address, question, *more)
 
 
+@pytest.mark.parametrize("turn", ["Encounter?patient=ben", "Patient/ben", "Encounter/1?patient=ben"])
+async def test_a_guess_never_leaves_the_patient_whom_the_reader_has_turned_to(tmp_path, turn):
+    async with two_charts(tmp_path) as place:
+        await statuses(place, "Encounter?patient=ann&_id=1", turn)
+        assert await statuses(place, "Encounter/2", "Encounter/2") == [409, 409], "Ben's chart lacks this visit"
+        assert await statuses(place, "Encounter?patient=ann&_id=1", "Encounter/2") == [200, 200]
+        await statuses(place, turn)
+        assert await statuses(place, "Encounter/2") == [200], "she has met it now, and there is no other"
+        add_member(place).failure = "indexes"
+        assert await statuses(place, "Encounter/2") == [503], "Ben may have one at the member that cannot tell"
+
+
 async def test_a_patch_is_refused_where_a_read_would_guess(tmp_path):
     async with two_charts(tmp_path) as place:
 

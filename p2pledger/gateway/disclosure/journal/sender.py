@@ -13,7 +13,7 @@ from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.disclosure.access_log import proven_log
+from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports, report_id
 from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
@@ -220,7 +220,8 @@ class _Settlement:
 
     async def _logged(self, pid: bytes) -> dict[bytes, bool]:
         if pid not in self._logs:
-            log = await proven_log(self.custodian, self.ledger, pid)
+            # An access whose line is lost is reported again, which is better than holding up the journal for good.
+            log = await log_with_gaps(self.custodian, self.ledger, pid)
             self._logs[pid] = {one.access_id: one.decision == Code.OK for one in (*log.lines, *log.newer)}
         return self._logs[pid]
 
