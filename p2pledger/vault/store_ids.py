@@ -60,7 +60,8 @@ def note_if_removed(folder: Path) -> None:
     """Note that a store's folder is gone, before a new one takes its place."""
     if not os.path.lexists(folder):
         with suppress(OSError, StoreError):
-            if len(last := _not_removed(_words(register_of(folder)))) == 1:
+            known = _words(register_of(folder))
+            if _MOUNT_POINT not in known and len(last := _not_removed(known)) == 1:
                 _add(register_of(folder), {_REMOVED + last.pop()})
 
 
