@@ -20,7 +20,8 @@ _REPEAT_MS = 10 * 60_000
 """For this long, a repeat of somebody's last search is not recorded. The desk's screen repeats it while it waits."""
 _SEARCHES, _LISTS, _LENGTHS = "staff searches", "staff search lists", "staff search list lengths"
 _RECORDED, _RECORDED_MS = "recorded emergency searches", 30 * 86_400_000
-"""The hashes of recent emergency searches, because the spool may deliver one twice."""
+"""The hashes of recent emergency searches, because the spool may deliver one twice, and each person's last hour."""
+_HOUR_MS = 3_600_000
 
 
 class StaffSearch(Record, frozen=True):
@@ -43,6 +44,18 @@ class StaffSearches:
     def append_or_spool(self, search: StaffSearch) -> None:
         """Record a search, on this machine if a shared database is down."""
         spool.write_or_spool(self.tables, "emergency searches", encode(search), self._append_encoded)
+
+    def count(self, subject: str, text: str, now_ms: int, per_hour: int) -> bool:
+        """Count an emergency search, or return False if this person has made enough different ones within an hour."""
+        with self.tables.transaction() as rows:
+            name = _list_name(_holder(rows, subject), b"")
+            earlier = decode(list[tuple[bytes, int]], rows.get(_RECORDED, name) or encode(()), ROW_BYTES_MAX)
+            recent = {one: at_ms for one, at_ms in earlier if now_ms - at_ms < _HOUR_MS}
+            recent.setdefault(sha256(text.encode()), now_ms)
+            if len(recent) > per_hour:
+                return False
+            rows.put(_RECORDED, {name: encode([*recent.items()])}, self.tables.now_ms() + _HOUR_MS)
+            return True
 
     def store_spooled(self) -> None:
         """Record the searches that were spooled while the database was down."""

@@ -5,7 +5,7 @@ from her emergency card. Otherwise the hospital is asked by the identifiers that
 hospital separately, so one that is down delays no other.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
@@ -16,7 +16,6 @@ from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.http.federation_wire import FindPatient
-from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
 from p2pledger.portal.staff.chart_lookup import ChartCall, ChartLookup, ChartPlace
 from p2pledger.portal.staff.cosigners import Cosigners
@@ -32,8 +31,6 @@ from p2pledger.vault.summary_wire import CosignersReply, FindCosigners
 
 LOCATING_S = 30.0
 """How long a hospital has to answer before the chart says that it has not."""
-STRANGERS_PER_HOUR = 30
-"""How often one person may ask one hospital for a stranger at this server: enough for an accident, too few to guess."""
 
 
 class LocateForm(Record, frozen=True):
@@ -65,7 +62,6 @@ class ChartLocator:
 
     charts: ChartLookup
     identities: SharedIdentities
-    _strangers: WindowRateLimiter = field(default_factory=lambda: WindowRateLimiter(STRANGERS_PER_HOUR, 3600))
 
     async def serve_stranger(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Send the browser the patient's id at a hospital or None, and whether it was asked. Raises as `serve` does.
@@ -74,17 +70,16 @@ class ChartLocator:
         """
         form, requests = await browser.receive(StrangerForm), self.charts.requests
         await requests.require_entitled(person, form.account, "BTG", form.reason)
-        if not self._strangers.take((person.subject, form.hospital), trio.current_time()):
-            raise InvalidInput(
-                f"you have searched other hospitals {STRANGERS_PER_HOUR} times within an hour; ask a colleague"
-            )
+        log, text = SearchLog(requests.employer), f"{form.number} {form.birth_date}"
+        await log.require_within_limit(person, text)
+        await log.add(person, text, [], is_emergency=True)  # Also if the hospital then fails to answer.
         signer = BrowserSigner(requests.employer, requests.confirmations, browser, form.account)
         asked = LocateForm(form.account, form.hospital, Bytes16(bytes(16)), "BTG", form.reason, None)
         identity = self.identities.typed(form.number, form.birth_date)
         with trio.fail_after(LOCATING_S):
             found = await _Search(self.charts, self.identities, person, asked, signer).find(identity)
-        text, pids = f"{form.number} {form.birth_date}", [*filter(None, [found.pid])]
-        await SearchLog(requests.employer).add(person, text, pids, is_emergency=True)
+        if found.pid is not None:
+            await log.add(person, text, [found.pid], is_emergency=True)
         await browser.send("located", found.pid, found.outcome != "unsupported")
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:

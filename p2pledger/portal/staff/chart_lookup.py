@@ -40,7 +40,7 @@ from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.errors import Outage
-from p2pledger.portal.staff.patient_names import PatientNames, search_words
+from p2pledger.portal.staff.patient_names import PatientNames, begins, identifies, search_words
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
@@ -138,15 +138,21 @@ class ChartLookup:
         except (Outage, trio.TooSlowError):  # The other sources still open.
             system, pids, is_silent = None, await self._enrolled_as(call.text), True
         patient = await self.requests.employer.identity(pids[0]) if len(pids) == 1 else None
+        log = SearchLog(self.requests.employer)
         if patient is None or patient.kind != "patient":
+            if call.purpose == "BTG":
+                await log.require_within_limit(person, call.text)
             found = await (self._among(call, pids) if len(pids) > 1 else self._by_name(call))
             await self._log_search(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
             if call.purpose == "BTG":  # The browser may go on to ask them for a stranger.
                 found["hospitals"] = await self._hospitals(self.requests.employer.wallet().organisation)
             return {"exact": None, "gatewaySystem": system, "isGatewaySilent": is_silent, **found}
         await self._log_search(person, call, [patient.did])
+        place = await self.locate(person, call, patient)
+        if call.purpose == "BTG" and place.patient and not await log.count_emergency(person, call.text):
+            place.patient = None  # The chart still opens and names her, but that is an access, which gets a review.
         return {
-            "exact": msgspec.to_builtins(await self.locate(person, call, patient)),
+            "exact": msgspec.to_builtins(place),
             "hospitals": await self._hospitals(patient.organisation),
             "gatewaySystem": system,
             "matches": [],
@@ -311,7 +317,7 @@ class ChartLookup:
         wanted, matches = search_words(call.text), list[dict[str, Any]]()
         if len("".join(wanted).encode()) < _SEARCH_LETTERS_MIN:
             return {"matches": [], "isComplete": True}
-        candidates = await self.names.candidates(wanted)
+        candidates = await self.names.candidates(wanted, identifies if call.purpose == "BTG" else begins)
         registered, is_all = await trio.to_thread.run_sync(self.requests.employer.directory.find_by_name, call.text)
         pids = [*dict.fromkeys([*registered, *candidates.pids])]
         for pid in pids[:_CANDIDATES_MAX]:

@@ -7,7 +7,7 @@ shown is read from the vault again, so an erased or corrected name never appears
 import json
 import re
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -29,6 +29,19 @@ def search_words(text: str) -> frozenset[str]:
     """Split text into words and ISO dates, ignoring case and accents."""
     letters = unicodedata.normalize("NFKD", text.casefold())
     return frozenset(_WORD.findall("".join(one for one in letters if not unicodedata.combining(one))))
+
+
+def begins(wanted: frozenset[str], words: frozenset[str]) -> bool:
+    """Return whether each wanted word starts a name or the date of birth."""
+    return all(any(word.startswith(start) for word in words) for start in wanted)
+
+
+def identifies(wanted: frozenset[str], words: frozenset[str]) -> bool:
+    """Match like `begins`, but require a whole name, or a part of one with the whole date of birth.
+
+    In an emergency nearly every chart could be opened, so two letters or a year would list strangers.
+    """
+    return begins(wanted, words) and bool(wanted & words) and not all(one[0].isdigit() for one in wanted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +70,15 @@ class PatientNames:
                 is_complete &= await trio.to_thread.run_sync(self._index, new[start : start + _BATCHES_AT_ONCE])
             return is_complete
 
-    async def candidates(self, wanted: frozenset[str]) -> NameCandidates:
-        """Return the patients for whom each wanted word starts a name or the date of birth."""
+    async def candidates(
+        self, wanted: frozenset[str], matches: Callable[[frozenset[str], frozenset[str]], bool] = begins
+    ) -> NameCandidates:
+        """Return the patients whose names and date of birth match the wanted words."""
         is_complete = False
         with trio.move_on_after(_REFRESH_S):
             is_complete = await self.refresh()
         known = self._words.copy()
-        pids = await trio.to_thread.run_sync(lambda: [pid for pid, words in known.items() if _matches(wanted, words)])
+        pids = await trio.to_thread.run_sync(lambda: [pid for pid, words in known.items() if matches(wanted, words)])
         return NameCandidates(pids, is_complete)
 
     async def describe(self, pid: bytes, wanted: frozenset[str] = frozenset()) -> dict[str, Any] | None:
@@ -74,7 +89,7 @@ class PatientNames:
             for manifest, entry in last_versions(self._vault.chart(pid)):
                 if _is_searchable(entry) and str(manifest.ref(entry.index)) not in withheld:
                     patient = self._open(manifest, entry)
-                    if _matches(wanted, _words_of(patient)):
+                    if begins(wanted, _words_of(patient)):
                         return patient
             return None
 
@@ -112,10 +127,6 @@ class PatientNames:
 def _is_searchable(entry: ManifestEntry) -> bool:
     """Return whether this is a Patient resource without a sensitive label, such as that of a protected identity."""
     return entry.resource_type == "Patient" and set(entry.labels) <= {"N"}
-
-
-def _matches(wanted: frozenset[str], words: frozenset[str]) -> bool:
-    return all(any(word.startswith(start) for word in words) for start in wanted)
 
 
 def _words_of(patient: Mapping[str, Any]) -> frozenset[str]:

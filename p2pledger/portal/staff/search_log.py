@@ -13,12 +13,15 @@ import trio
 from p2pledger.custodian.service.staff_searches import StaffSearch, StaffSearches
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.store.errors import StoreUnavailable
 
 _log = structlog.get_logger()
 PAGE = 50
 _SPOOL_EVERY_S = 5.0
+EMERGENCY_SEARCHES_PER_HOUR = 60
+"""For one person. Picking a match counts too, so this is enough for 30 casualties, and too few to browse or guess."""
+_COUNTING_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,28 @@ class SearchLog:
             await trio.to_thread.run_sync(self._searches.append_or_spool, search)
         except StoreError as error:
             _log.error("store_failed", error=str(error))
+
+    async def count_emergency(self, person: SignedIn, text: str) -> bool:
+        """Count an emergency search at all staff servers together, and return whether it is within the limit.
+
+        A database that is down or slow must not stop an emergency, so the search is then only recorded.
+        """
+        with trio.move_on_after(_COUNTING_S), suppress(StoreError):  # `add` reports the failure.
+            return await trio.to_thread.run_sync(self._count, person.subject, text, abandon_on_cancel=True)
+        return True
+
+    async def require_within_limit(self, person: SignedIn, text: str) -> None:
+        """Count an emergency search. Past the limit, record the attempt and raise InvalidInput."""
+        if not await self.count_emergency(person, text):
+            await self.add(person, text, [], is_emergency=True)
+            raise InvalidInput(
+                f"you have made {EMERGENCY_SEARCHES_PER_HOUR} emergency searches within an hour; "
+                "enter the patient's number at this hospital, scan her emergency card, or ask a colleague"
+            )
+
+    def _count(self, subject: str, text: str) -> bool:
+        now_ms = self.employer.ledger().time.now_ms()
+        return self._searches.count(subject, text, now_ms, EMERGENCY_SEARCHES_PER_HOUR)
 
     async def store_spooled_always(self) -> None:
         """Run `store_spooled` periodically, until cancelled. An embedded store may have had a server before."""
