@@ -84,7 +84,11 @@ MODULES = {
     "summary": ("vault.summary_wire:PrioritiesReply", "vault.summary_wire:RecordOrigin"),
     "rights": ("vault.rights_wire:Correction", "vault.rights_wire:CorrectionsReply", "http.portal_wire:PortalAnswer"),
     "access": ("health.access.contracts:Access",),
-    "readers": ("vault.portal_wire:ReaderNotesReply", "health.identity.credentials:Credential"),
+    "readers": (
+        "vault.portal_wire:ReaderNotesReply",
+        "vault.portal_wire:StaffSearchReply",
+        "health.identity.credentials:Credential",
+    ),
     "wallet": ("vault.wallet_wire:WalletCopyReply",),
     "carers": (
         "health_wire.patient_api:AppointmentsReply",
@@ -140,7 +144,7 @@ ENCODERS = {
         "vault.discovery_wire:KeepEmergencyNote",
         "vault.effects_wire:DescribeEffects PreviewEffects NameVisits NameEssentials",
         "vault.patient_wire:FetchOwn FetchOwnPart",
-        "vault.portal_wire:ListReaderNotes ReaderNote",
+        "vault.portal_wire:ListReaderNotes ReaderNote SearchStaff",
         "vault.privacy_wire:GetScope",
         "vault.proxy_wire:DraftProxyRead ListNotesAsProxy",
         "vault.rights_wire:PatientNote DisputedRecord CorrectionRequest AddNote RequestCorrection ListCorrections",

@@ -32,6 +32,10 @@ STAFF_LIST = (
     "subject,role,until,emergency\n"
     f"{PRACTITIONER},physician,,emergency ward\n{OFFICER},auditor,,\n{CLERK},clerk,,\n{NURSE},nurse,,\n"
 )
+NAMED_STAFF_LIST = "".join(
+    f"{row},{PEOPLE.get(row.partition(',')[0], 'display name')}\n" for row in STAFF_LIST.splitlines()
+)
+"""The same with the people's names, so that a patient finds even those who have never signed in."""
 CLIENT, PATIENT_NUMBER = "consoles", "1001"
 ROLES = {"doctor": PRACTITIONER, "desk": CLERK, "officer": OFFICER, "operator": OPERATOR}
 
@@ -79,7 +83,7 @@ def key_setting(stage: DemoStage, member: str) -> str:
 def served_consoles(stage: DemoStage, member: str, listen: str, options: Sequence[str]) -> Iterator[str]:
     """Write a staff list and a patient number, run the staff portal, and yield its origin. Raises ProcessFailed."""
     layout, patient = stage.cluster.member(member).layout, stage.patient[A]
-    (layout.root / "staff.csv").write_text(STAFF_LIST)
+    (layout.root / "staff.csv").write_text(NAMED_STAFF_LIST)
     people = PeopleTable(tables_of(stage, member))
     people.enter({("", PATIENT_NUMBER): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]

@@ -5,6 +5,7 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 
 from p2pledger.health.consent.contracts import ActorOpening
+from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import Bytes16, Signature
 
@@ -77,5 +78,28 @@ class CardCheckReply(Record, frozen=True, tag=183):
     is_kept: bool
 
 
-PortalRequest: TypeAlias = KeepReaderNote | ListReaderNotes | ExchangeSpareKeys | CheckCard
-PortalReply: TypeAlias = ReaderNotesReply | SpareKeysReply | CardCheckReply
+class SearchStaff(Record, frozen=True, tag=560):
+    """Find the staff of this name, for a patient who wants to block one of them. Reply: StaffSearchReply.
+
+    Fails with E_QUOTA after too many searches in one day. Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    pid: Bytes16
+    name: Annotated[str, Meta(max_length=100)]
+
+
+class FoundStaff(Record, frozen=True):
+    """One person, whose role tells namesakes apart."""
+
+    name: SignedName
+    role: Role
+
+
+class StaffSearchReply(Record, frozen=True, tag=560):
+    """The matching staff of this organisation and of its partners."""
+
+    people: tuple[FoundStaff, ...]
+
+
+PortalRequest: TypeAlias = KeepReaderNote | ListReaderNotes | ExchangeSpareKeys | CheckCard | SearchStaff
+PortalReply: TypeAlias = ReaderNotesReply | SpareKeysReply | CardCheckReply | StaffSearchReply

@@ -17,6 +17,11 @@ from p2pledger.vault.privacy_wire import Message
 SEALED_BYTES_MAX = 24 * 1024
 """Room for the longest texts, with four bytes for each character."""
 CORRECTIONS_AT_ONCE = 20
+DELETION_MARK = b"deletion"
+"""Begins the id of a request to delete a record on the hospital's FHIR server, which the chain's erasures cannot name.
+
+The request's text says the same, so that release 0.4.0 stores it and shows it to the privacy officer.
+"""
 
 CorrectionVerdict: TypeAlias = Literal["corrected", "annotated", "refused"]
 """`annotated`: the record stays as it is, and the patient's objection was added to the chart."""
@@ -57,6 +62,11 @@ class CorrectionRequest(Record, frozen=True, tag=286):
     text: Message
     proxy: Bytes16 | None = None
     """Who asks for her, if anybody."""
+
+    @property
+    def is_deletion(self) -> bool:
+        """Whether she wants the record deleted. The verdict `corrected` then says that it was."""
+        return self.id.startswith(DELETION_MARK)
 
 
 class CorrectionAnswer(Record, frozen=True):

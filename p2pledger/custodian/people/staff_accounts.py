@@ -50,6 +50,13 @@ class StaffAccounts:
         account = None if contract is None else self._account(subject)
         return None if contract is None or account is None else self._with_holder(contract, subject, account)
 
+    def look_up(self, subject: str) -> ListedPerson | None:
+        """Return a contract like `employee`, but change nothing. None also while the account is changing hands."""
+        contract = self.staff.employee(subject, self.now_ms)
+        with self.tables.reading() as rows:
+            is_certain = self._holders(accounts := AccountRows(rows), [subject])[subject] is Holder.SAME
+            return self._with_holder(contract, subject, accounts.get(subject)) if contract and is_certain else None
+
     @property
     def _marks(self) -> AccountMarks:
         return AccountMarks(self.tables.keys)

@@ -57,9 +57,13 @@ class Complaints:
             _close(rows, Complaint, line.pid, encode(line), answer)
 
     def answer_correction(self, pid: bytes, request_id: bytes, answer: CorrectionAnswer) -> None:
-        """Close a request for a correction, like `answer`."""
+        """Close a request for a correction, like `answer`. A deleted record's title is deleted with it."""
         with self.tables.transaction() as rows:
             _close(rows, Correction, pid, pid + request_id, answer)
+            closed = _get(rows, Correction, pid + request_id)
+            if closed and closed.request.is_deletion and answer.verdict == "corrected":
+                request = replace(closed.request, record=replace(closed.request.record, title=""))
+                rows.put(_CORRECTIONS, {pid + request_id: encode(replace(closed, request=request))})
 
     def erase_corrections(self, pid: bytes, is_erased: Callable[[RecordRef], bool]) -> None:
         """Delete the requests about erased records, which have their titles and may quote them."""

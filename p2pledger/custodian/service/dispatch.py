@@ -46,6 +46,7 @@ from p2pledger.custodian.service.request_rules import Senders, node_request, pat
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
+from p2pledger.custodian.service.staff_search import StaffSearch
 from p2pledger.custodian.service.wallet_copies import WalletCopies
 from p2pledger.health import state_keys
 from p2pledger.health.consent import older_form
@@ -149,6 +150,7 @@ from p2pledger.vault.portal_wire import (
     ListReaderNotes,
     PortalRequest,
     ReaderNotesReply,
+    SearchStaff,
     SpareKeysReply,
 )
 from p2pledger.vault.privacy_wire import (
@@ -411,6 +413,8 @@ class CustodianDispatcher:
             case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials():
                 await self._proposals.settle(patient.did)
                 return await self._explainer.answer(request)
+            case SearchStaff():
+                return await StaffSearch(self.staff).answer(request)
             case CheckCard():
                 cards = await self._cards.of(patient.did)
                 return CardCheckReply(any(card.consent_id == request.consent_id for card in cards))

@@ -8,6 +8,7 @@ from itertools import chain, combinations, islice
 from typing import get_args
 
 import trio
+from msgspec.structs import replace
 
 from p2pledger.client.access_marks import GATEWAY
 from p2pledger.client.ledger import LedgerClient
@@ -16,7 +17,7 @@ from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_names import StaffId, StaffNames
-from p2pledger.fhir.compartments import CLASSES
+from p2pledger.fhir.compartments import CLASSES, class_of
 from p2pledger.fhir.sensitivity import IMPLIED, LABELS
 from p2pledger.health import state_keys
 from p2pledger.health.access import leases
@@ -98,6 +99,18 @@ class LogExplainer:
 
         return await trio.to_thread.run_sync(explained)
 
+    async def explain_to_patient(self, lines: Sequence[LogLine]) -> list[Explanation]:
+        """Explain entries, and name for each lease the classes that the gateway reports to have shown under it."""
+        shown = {one.access_id: set[str]() for one in lines if leases.is_opening(one)}
+        for pid in {one.pid for one in lines if one.access_id in shown}:
+            for detail in await trio.to_thread.run_sync(AccessDetails(self._tables).of, pid):
+                for lease in shown.keys() & detail.access_ids:
+                    shown[lease].update(map(_class_by_name, detail.records))
+        return [
+            replace(one, classes=one.classes or tuple(x for x in CLASSES if x in shown.get(line.access_id, ())))
+            for line, one in zip(lines, await self.explain(lines), strict=True)
+        ]
+
     def _empty_searches(self, lines: Sequence[LogLine]) -> set[bytes]:
         """Return the accesses under which a gateway reports that it showed nothing. They name one imaginary record."""
         single = [x for x in lines if x.access_id.startswith(GATEWAY) and x.n_records == 1 and x.decision == Code.OK]
@@ -110,6 +123,11 @@ class LogExplainer:
         """Return a person's newest credential for each role that they have ever had."""
         rows = [await self._ledger().current(state_keys.credential(person[1], role)) for role in get_args(Role)]
         return [decode(Credential, row, limits.STATE_VALUE_BYTES_MAX) for row in rows if row is not None]
+
+
+def _class_by_name(record: str) -> str:
+    resource_type = record.partition("/")[0]
+    return "document" if resource_type == "Binary" else class_of({"resourceType": resource_type})
 
 
 def roles_at(credentials: Sequence[Credential], line: LogLine) -> tuple[Role, ...]:

@@ -52,7 +52,7 @@ class PrivacyRequests:
             case ExplainLines():
                 lines = await self._own_lines(request.pid, request.lines)
                 return ExplainedReply(
-                    tuple(await LogExplainer(self.tables, self.ledger, self.custodian).explain(lines))
+                    tuple(await LogExplainer(self.tables, self.ledger, self.custodian).explain_to_patient(lines))
                 )
             case GetScope():
                 (line,) = await self._own_lines(request.pid, [request.line])

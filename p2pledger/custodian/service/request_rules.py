@@ -28,7 +28,7 @@ from p2pledger.vault.enrolment_wire import (
 from p2pledger.vault.judge_wire import JudgeRequest
 from p2pledger.vault.naming_wire import NamingRequest
 from p2pledger.vault.patient_wire import FetchOwn, FetchOwnPart
-from p2pledger.vault.portal_wire import CheckCard, ExchangeSpareKeys, KeepReaderNote, ListReaderNotes
+from p2pledger.vault.portal_wire import CheckCard, ExchangeSpareKeys, KeepReaderNote, ListReaderNotes, SearchStaff
 from p2pledger.vault.privacy_wire import KeepStaffNames, PatientPrivacyRequest
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.rights_wire import RightsRequest
@@ -114,6 +114,7 @@ _TABLE = (
     (wire.Enrol | wire.FindStaff | wire.DescribeReader | wire.CheckStaffList, OWN, ANSWERED),
     (StaffRequest | NamingRequest | RulesRequest, OWN, ANSWERED),
     (KeepStaffNames, OWN | PARTNER, FAILS),
+    (SearchStaff, PATIENT, FAILS),
     # Emergencies
     (wire.CosignEmergency | wire.PrepareOpening | wire.OpenSummary | wire.ShowSummary, OWN, ANSWERED),
     (wire.KeepSlip | ReadEmergencyNote, OWN | PARTNER, ANSWERED),

@@ -222,6 +222,12 @@ class Staff:
             raise Rejected(Code.E_ROLE, "this person has no current role on the organisation's staff list")
         return employee
 
+    async def accounts(self) -> StaffAccounts:
+        """Return the accounts under the list that is in force. Raises Unavailable."""
+        now_ms = self.ledger().time.now_ms()
+        listed = await trio.to_thread.run_sync(self._reader.usable, self.path, self.tables, now_ms)
+        return StaffAccounts(self.tables, listed, now_ms)
+
     async def require_usable_list(self) -> None:
         """Raise Rejected(E_FORMAT) with the reason if the staff list, or any row of it, is unusable."""
         try:

@@ -81,8 +81,8 @@ class Hospital:
 
 
 @asynccontextmanager
-async def hospital_in(folder: Path) -> AsyncIterator[Hospital]:
-    async with consoles_in(folder) as consoles:
+async def hospital_in(folder: Path, **genesis: Any) -> AsyncIterator[Hospital]:
+    async with consoles_in(folder, **genesis) as consoles:
         routes, place = consoles.routes, consoles.place
         calls = OfficerCalls(routes.sessions.employer, routes.devices, routes.documents.vault, place.home)
         yield Hospital(consoles, place, calls, await consoles.approved("audit", "auditor"))

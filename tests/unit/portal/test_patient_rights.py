@@ -16,6 +16,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.privacy_wire import Complain, LineRef
 from p2pledger.vault.rights_wire import (
+    DELETION_MARK,
     AddNote,
     Correction,
     CorrectionRequest,
@@ -128,6 +129,23 @@ async def test_a_correction_waits_with_the_complaints_and_is_answered_once(tmp_p
         assert (first.answer.verdict, first.answer.text, first.answer.officer) == ("corrected", answer["text"], "Audit")
         assert (second.answer, total) == (None, 2)
         await hospital.at_vault(anna, request(hospital, anna, 3, upstream))
+
+
+async def test_a_request_to_delete_a_servers_record_reaches_the_officer(tmp_path: Path) -> None:
+    async with hospital_in(tmp_path) as hospital:
+        anna, record = hospital.place.enrol("anna"), DisputedRecord("Asthma", "Condition/7", None)
+        verdicts = {DELETION_MARK + b"1" * 8: "corrected", DELETION_MARK + b"2" * 8: "refused", b"3" * 16: "corrected"}
+        for one in verdicts:
+            asked = CorrectionRequest(anna.did, one, record, "Please")
+            await hospital.at_vault(anna, RequestCorrection(sealed(hospital, asked)))
+        queues = [await hospital.post("complaints", isAnswered=False, isDeletion=one) for one in (True, False, None)]
+        assert [one.json()["total"] for one in queues] == [2, 1, 3]
+
+        for one, verdict in verdicts.items():
+            await hospital.post("correction-answer", pid=anna.did.hex(), id=one.hex(), verdict=verdict, text="Done")
+        answered, _ = await corrections_of(hospital, anna)
+        assert [one.answer.verdict for one in answered] == [*verdicts.values()]
+        assert [one.request.record.title for one in answered] == ["", "Asthma", "Asthma"]
 
 
 async def test_a_proxy_writes_in_her_own_name_as_far_as_her_powers_go(tmp_path: Path, monkeypatch) -> None:

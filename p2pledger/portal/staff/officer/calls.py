@@ -71,6 +71,8 @@ class _Findings(_Call, frozen=True):
 class _Queue(_Call, frozen=True):
     is_answered: bool
     start: Count = 0
+    is_deletion: bool | None = None
+    """Whether to list only the requests to delete a record on the FHIR server, or only the others."""
 
 
 class _Answer(_Call, frozen=True):
@@ -192,6 +194,7 @@ class OfficerCalls:
         """List the open complaints and requests for corrections, oldest first, or the answered ones, newest first."""
         everything = await trio.to_thread.run_sync(self._complaints.all)
         found = [one for one in everything if (one.answer is not None) == body.is_answered]
+        found = [one for one in found if body.is_deletion in (None, _is_deletion(one))]
         page = (found[::-1] if body.is_answered else found)[body.start :][:COMPLAINTS_PAGE]
         described = await trio.to_thread.run_sync(lambda: [self._describe(one) for one in page])
         return {"complaints": described, "total": len(found)}
@@ -218,6 +221,10 @@ class OfficerCalls:
         answer = CorrectionAnswer(body.verdict, _written(body.text), officer, self._employer.ledger().time.now_ms())
         pid, request_id = bytes.fromhex(body.pid), bytes.fromhex(body.id)
         await trio.to_thread.run_sync(self._complaints.answer_correction, pid, request_id, answer)
+
+
+def _is_deletion(raised: Complaint | Correction) -> bool:
+    return isinstance(raised, Correction) and raised.request.is_deletion
 
 
 def _written(answer: str) -> str:

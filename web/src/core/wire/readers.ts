@@ -28,6 +28,25 @@ export const decodeReaderNotesReply = tagged<ReaderNotesReply>(181, {
   notes: list(decodeReaderNote),
 })
 
+/** `p2pledger.vault.portal_wire.FoundStaff` */
+export interface FoundStaff {
+  name: SignedName
+  role: 'auditor' | 'claims' | 'clerk' | 'nurse' | 'paramedic' | 'pharmacist' | 'physician' | 'researcher' | 'therapist'
+}
+export const decodeFoundStaff = record<FoundStaff>({
+  name: decodeSignedName,
+  role: oneOf('auditor', 'claims', 'clerk', 'nurse', 'paramedic', 'pharmacist', 'physician', 'researcher', 'therapist'),
+})
+
+/** `p2pledger.vault.portal_wire.StaffSearchReply` */
+export interface StaffSearchReply {
+  tag: 560
+  people: Array<FoundStaff>
+}
+export const decodeStaffSearchReply = tagged<StaffSearchReply>(560, {
+  people: list(decodeFoundStaff),
+})
+
 /** `p2pledger.health.identity.credentials.Group` */
 export interface Group {
   handle: Bytes

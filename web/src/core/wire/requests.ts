@@ -139,6 +139,12 @@ export const encodeReaderNote = (fields: {
   device?: Bytes | null
 }): Value[] => [fields.consentId, fields.actor, fields.name, fields.device ?? null]
 
+/** `p2pledger.vault.portal_wire.SearchStaff` */
+export const encodeSearchStaff = (fields: {
+  pid: Bytes
+  name: string
+}): Value[] => [560, fields.pid, fields.name]
+
 /** `p2pledger.vault.privacy_wire.GetScope` */
 export const encodeGetScope = (fields: {
   pid: Bytes
