@@ -37,6 +37,7 @@ _WORDS = {
     "warningSnomed": "718447001 405501007",  # Difficult intubation, and malignant hyperthermia.
     # LOINC's types of document that summarise a patient's care, and the sections that a summary quotes from documents.
     "summaryLoinc": "34133-9 60591-5 18842-5 11490-0 34105-7 18761-7 57133-1",
+    "noInformation": "no-allergy-info no-medication-info no-problem-info",
     "allergySection": "48765-2 10155-0",
     "medicineSection": "10160-0 10183-2 75311-1",
     "problemSection": "11450-4 11535-2 78375-3",
@@ -77,6 +78,7 @@ PATTERNS: Mapping[str, str] = {
     "pastText": r"(pregnancy|gravidanza) (history|test(?! positive)|planning|prevention|termination|loss|pregressa)\b"
     r"|(\b(history|previous|prior|past|after|post(?![ -]term)|test(?! positive)|planning|prevention|termination|loss"
     r"|nach|pregressa)\b|ant[eé]c[eé]dent|z\. ?n\.)[^,;]*",
+    "noInformationText": "^(no (information|data)( available)?|not (on file|available)|unknown)[.]?$",
     "summaryText": r"summary|continuity of care|\b(ccd|c-?cda|ips)\b",
     "pregnancyStatusText": r"^pregnancy status$",
     "criticalText": r"^(critical|panic|kritisch|critique|cr[ií]tic[oa])",

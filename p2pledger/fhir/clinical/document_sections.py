@@ -6,12 +6,12 @@ while the narrative is what the author has attested.
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from html import escape
+from dataclasses import dataclass, replace
+from html import escape, unescape
 from xml.etree.ElementTree import Element
 
 from p2pledger.fhir.clinical.documents import quoted_under
-from p2pledger.fhir.clinical.elements import concept_text, objects, text, texts
+from p2pledger.fhir.clinical.elements import concept_text, has_code, matches, objects, text, texts
 from p2pledger.fhir.clinical.narratives import tree_of, xhtml_of
 from p2pledger.fhir.spans import Resource
 from p2pledger.primitives.errors import InvalidInput
@@ -40,13 +40,17 @@ class DocumentContent:
     sections: Sequence[DocumentSection]
     resources: Mapping[str, Resource]
     """The records of a FHIR document, by full URL and by `Type/id`."""
+    clock: str = ""
+    """The time of day as HHMMSS, which orders the CDA documents of one day."""
 
 
 def of_cda(root: Element) -> DocumentContent:
     """Read a ClinicalDocument element."""
     born = _date(root.find("recordTarget/patientRole/patient/birthTime"))
     sections = [one for body in root.findall("component/structuredBody") for one in _cda_sections(body)]
-    return DocumentContent(root.findtext("title", "").strip(), _date(root.find("effectiveTime")), born, sections, {})
+    written = root.find("effectiveTime")
+    clock = "" if written is None else written.get("value", "")[8:14]
+    return DocumentContent(root.findtext("title", "").strip(), _date(written), born, sections, {}, clock)
 
 
 def of_fhir(document: object) -> DocumentContent:
@@ -59,8 +63,16 @@ def of_fhir(document: object) -> DocumentContent:
         raise InvalidInput("the file is neither a CDA nor a FHIR document")
     resources = {name: one for url, one in named for name in (url, f"{one['resourceType']}/{one.get('id')}") if name}
     born = text(resources.get(text(composition, "subject.reference")), "birthDate")
-    sections = [*_fhir_sections(composition, None)]
+    sections = [
+        replace(one, is_empty=all(_says_nothing(resources.get(x)) for x in one.references)) if one.references else one
+        for one in _fhir_sections(composition, None)
+    ]
     return DocumentContent(text(composition, "title"), text(composition, "date"), born, sections, resources)
+
+
+def _says_nothing(resource: Resource | None) -> bool:
+    """Return whether this is the entry with which version 1 of the IPS says "no information"."""
+    return any(has_code(resource, path, "noInformation") for path in ("code", "medicationCodeableConcept"))
 
 
 def _cda_sections(parent: Element) -> Iterator[DocumentSection]:
@@ -70,7 +82,11 @@ def _cda_sections(parent: Element) -> Iterator[DocumentSection]:
             yield from _cda_sections(section)
             continue
         xhtml = _cda_narrative(section)
-        is_empty = not xhtml or "nullFlavor" in section.attrib
+        is_empty = (
+            not xhtml
+            or "nullFlavor" in section.attrib
+            or matches("noInformationText", re.sub("<[^>]*>", "", xhtml).strip())
+        )
         yield DocumentSection(ours, section.findtext("title", "").strip(), xhtml, is_empty)
 
 
@@ -85,12 +101,16 @@ def _fhir_sections(parent: Resource, inherited: str | None) -> Iterator[Document
         ours = inherited or next(filter(None, map(quoted_under, texts(section, "code.coding.code"))), None)
         if ours is not None:
             div, references = text(section, "text.div"), [text(one, "reference") for one in objects(section, "entry")]
-            # XML does not define this entity, but many narratives have it.
-            xhtml = div and xhtml_of(tree_of(div.replace("&nbsp;", " ").encode(errors="replace")))
+            xhtml = div and xhtml_of(tree_of(_without_html_entities(div).encode(errors="replace")))
             reason, code = concept_text(section, "emptyReason"), text(section, "emptyReason.coding.code")
             is_empty = not references and (code != "nilknown" if reason else not xhtml)
             yield DocumentSection(ours, text(section, "title"), xhtml, is_empty, references, reason)
         yield from _fhir_sections(section, ours)
+
+
+def _without_html_entities(div: str) -> str:
+    """Replace entities such as `&micro;`, which XML does not define but many narratives have."""
+    return re.sub(r"&\w+;", lambda found: escape(unescape(found[0])), div)
 
 
 def _date(element: Element | None) -> str:

@@ -58,7 +58,7 @@ class SummaryDocuments:
         """Yield each hospital's newest statement for a section, and the newest later document that was not read."""
         for documents in self._by_hospital():
             has_unread = False
-            for record in sorted(documents, key=self._time_ms, reverse=True):
+            for record in sorted(documents, key=self._written, reverse=True):
                 content = self._contents.get(record)
                 if content is not None:
                     sections = [one for one in content.sections if one.quoted_under == code]
@@ -76,9 +76,9 @@ class SummaryDocuments:
     def _date(self, record: SummaryRecord) -> str:
         return (record in self._contents and self._contents[record].date) or text(record.resource, *DATES)
 
-    def _time_ms(self, record: SummaryRecord) -> float:
+    def _written(self, record: SummaryRecord) -> tuple[float, str]:
         span = span_ms({"date": self._date(record)}, "date")
-        return span[0] if span else -math.inf
+        return span[0] if span else -math.inf, self._contents[record].clock if record in self._contents else ""
 
     async def _read(self, record: SummaryRecord) -> None:
         with suppress(InvalidInput, RequestError):  # `quotations` names a document that has no content.

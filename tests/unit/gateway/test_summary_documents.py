@@ -75,6 +75,30 @@ async def test_a_document_in_a_vault_is_quoted_or_named_as_not_read(tmp_path: Pa
         assert "Penicillin" not in narrow.text and "NOT READ" in sections(narrow.json())[ALLERGIES]["text"]["div"]
 
 
+async def test_the_last_document_of_a_day_is_quoted(place: Place) -> None:
+    place.patient("ann")
+    for name, text, hour in (("a", "Outdated", "08"), ("b", "Latex", "17"), ("c", "Outdated", "09")):
+        for one in filed(name, ccd(text, f"20240301{hour}00-0500")):
+            place.behind.put(one)
+    place.consent("ann")
+    answer = await place.get("Patient/ann/$summary")
+    assert "Latex" in answer.text and "Outdated" not in answer.text
+
+
+def test_a_section_without_information_replaces_no_older_one() -> None:
+    unknown = ips()
+    unknown["entry"][1]["resource"]["medicationCodeableConcept"] = {"coding": [{"code": "no-medication-info"}]}
+    files = [ccd("<paragraph>Not on file</paragraph>"), ccd("No known allergies")]
+    files += [json.dumps(one).encode() for one in (unknown, ips())]
+    assert [content_of(one).sections[0].is_empty for one in files] == [True, False, True, False]
+
+
+def test_a_narrative_may_have_html_entities() -> None:
+    document = ips()
+    document["entry"][0]["resource"]["section"][0]["text"] = {"div": "<div>&lt;50 &micro;g</div>"}
+    assert "&lt;50 \u00b5g" in content_of(json.dumps(document).encode()).sections[0].xhtml
+
+
 async def test_a_result_inside_a_report_is_listed(place: Place) -> None:
     result = observation("k", "2823-3", valueQuantity={"value": 6.9}, interpretation=[{"text": "Critically high"}])
     place.patient("ann", {"resourceType": "DiagnosticReport", "id": "lab", "status": "final", "contained": [result]})
