@@ -8,9 +8,9 @@ export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
 const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
 /** Areas that are a download of their own, for the screens that need them. */
-export const LOADED_APART = ['chart', 'clinical', 'consents', 'network', 'rights', 'sources']
+export const LOADED_APART = ['clinical', 'consents', 'network']
 /** Areas that come in the download of another, because the same screens need them. */
-const LOADED_WITH: Record<string, string[]> = { consents: ['block', 'carers', 'freeze', 'help', 'signin', 'trust'] }
+const LOADED_WITH: Record<string, string[]> = { clinical: ['chart', 'rights', 'sources'], consents: ['block', 'carers', 'freeze', 'help', 'signin', 'trust'] }
 /** Areas that the patient's screens do not use, or load apart. */
 const NOT_IN_PAGES = ['accounting', 'effects', 'staff', 'terms', 'wallet', ...LOADED_APART, ...Object.values(LOADED_WITH).flat()]
 const PLACEHOLDER = /\{(\w+)\}/g

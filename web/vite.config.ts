@@ -71,8 +71,15 @@ function folderOf(chunk: string): string {
   return LANGUAGES.includes(chunk) ? 'words/' : LIBRARIES.includes(chunk) ? 'libraries/' : ''
 }
 
+/** Scope a component's styles by its number among the components, which compresses better than a hash. */
+const COMPONENTS = readdirSync('src', { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.svelte')).sort()
+function cssHash({ filename, hash }: { filename: string; hash: (text: string) => string }): string {
+  const at = COMPONENTS.findIndex((name) => filename.endsWith(`src/${name}`))
+  return `s-${at < 0 ? hash(filename) : at}`
+}
+
 export default defineConfig({
-  plugins: [svelte({ compilerOptions: { runes: true, discloseVersion: false } }), pdfFiles, worker, compressed, devServer(COPIED)],
+  plugins: [svelte({ compilerOptions: { runes: true, discloseVersion: false, cssHash } }), pdfFiles, worker, compressed, devServer(COPIED)],
   base: './',
   build: {
     target: 'es2022',
@@ -83,7 +90,14 @@ export default defineConfig({
     rolldownOptions: {
       output: {
         // A patient loads nearly all of these modules anyway, and they compress better as two files than as a dozen.
-        codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/(screens|core\/opening|parts\/Table|patient\/sign-in\/(copying|way-back))\.(ts|svelte)$/ }] },
+        codeSplitting: {
+          groups: [
+            { name: 'first', tags: ['$initial'], priority: 2 },
+            { name: 'patient', test: /src\/(screens|core\/opening|parts\/Table|patient\/sign-in\/(copying|way-back))\.(ts|svelte)$/, priority: 1 },
+            // The same goes for what her later screens share with an open chart or with the consoles.
+            { name: 'shared', test: /src\/(patient\/(sources|carers\/appointments)|parts\/Slip|clinical\/entries|core\/care-links)\.(ts|svelte)$/ },
+          ],
+        },
         chunkFileNames: ({ name }) => `assets/${folderOf(name)}[name]-[hash].js`,
       },
     },

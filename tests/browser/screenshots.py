@@ -51,9 +51,8 @@ def of_patient(hospitals: Hospitals) -> Image.Image:
     patient.sees("Apixaban")
     screens.append(picture(patient, *PHONE))
     patient.page.emulate_media(color_scheme="dark")
-    patient.press("Summary")
-    heading = patient.page.get_by_role("heading", name="Vital signs")
-    heading.evaluate("heading => { heading.scrollIntoView(); scrollBy(0, -30) }")
+    patient.go("Who looked")
+    patient.sees("Kinds of records")
     screens.append(picture(patient, *PHONE))
     together = Image.new("RGB", (len(screens) * (PHONE[0] + GAP) + GAP, PHONE[1] + 2 * GAP), "#d5ddda")
     for at, screen in enumerate(screens):

@@ -13,12 +13,14 @@ from playwright.sync_api import Browser, expect
 from p2pledger.demo.participants import A, B
 from p2pledger.demo.reference import charts
 from p2pledger.demo.reference.browsing import approving_devices
+from p2pledger.demo.reference.hospital import Hospital
 from p2pledger.demo.reference.region import Plan, Region, open_region
-from p2pledger.demo.staff import CLERK, PEOPLE, PRACTITIONER
+from p2pledger.demo.staff import CLERK, NAMED_STAFF_LIST, NURSE, OFFICER, PEOPLE, PRACTITIONER
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.charts import NATIONAL_NUMBERS
 from tests.browser.conftest import Visit
 from tests.browser.test_chart import breaks_the_glass, finds, section
+from tests.browser.test_joining import finds as finds_at_the_desk
 from tests.browser.test_joining import joins
 from tests.browser.test_rights import saves
 from tests.browser.visitor import Visitor
@@ -37,6 +39,10 @@ def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
     plan = Plan(settings={"gateway.limits": limits, "vault.identifiers": NATIONAL_NUMBERS})
     with open_region(tmp_path_factory.mktemp("own"), plan) as found, ExitStack() as stack:
         stack.enter_context(approving_devices(found.city))
+        (found.city.home / "staff.csv").write_text(NAMED_STAFF_LIST)
+        stack.enter_context(approving_devices(found.lakeside))
+        found.city.keep(charts.plain("1003", "Ida"))
+        found.lakeside.keep(charts.plain("2003", "Ida"))
         found.city.keep(charts.summarised("1001"), known_as("900-1", charts.plain("1002")))
         found.lakeside.keep(known_as("900-1", charts.plain("2001")), known_as("900-2", charts.summarised("2002")))
         yield found
@@ -46,11 +52,11 @@ def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
 def person(region: Region, browser: Browser, visit: Visit) -> Visit:
     """Open the console as an employee, or else the portal on a phone with passkeys. `visit` closes them."""
 
-    def opened(employee: str = "") -> Visitor:
+    def opened(employee: str = "", at: Hospital = region.city) -> Visitor:
         size = {"width": 1280 if employee else 390, "height": 800}
         page = browser.new_context(locale="en-GB", viewport=size, service_workers="block").new_page()
         page.set_default_timeout(PATIENCE_MS)
-        page.goto(region.city.sign_in_url(employee) if employee else region.city.portal)
+        page.goto(at.sign_in_url(employee) if employee else at.portal)
         visitor = Visitor(page, region.city.desk)
         visitor.gets_passkeys()
         return visitor
@@ -101,9 +107,12 @@ def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Vis
     clerk.page.close()
     patient.can_use("My results")
     patient.go("My medicines")
-    patient.press("Open my records")
     patient.can_use("Warfarin")
     expect(section(patient, "Medicines")).to_be_in_viewport()
+    patient.go("My results")
+    patient.can_use("Potassium")
+    patient.go("My letters")
+    patient.can_use("Continuity of care document")
 
     appoints(patient, carer)
     carer.page.get_by_role("link", name="Records", exact=True).first.click()
@@ -124,14 +133,72 @@ def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Vis
     expect(patient.page.get_by_role("heading", name="Pat, acting for you")).to_have_count(1)
     patient.renews()
     his = patient.page.get_by_role("listitem").filter(has_text=PEOPLE[PRACTITIONER])
-    expect(his.filter(has_not_text="was refused")).to_have_count(1)  # The hidden visit's refusal stays in view.
     patient.can_use("Kinds of records")
+    expect(his).to_have_count(1)
     patient.misses("vaccinations")
 
     doctor.go("With the patient")
     patient.scans(doctor)
     patient.can_use("I allow this")
     expect(patient.page.get_by_role("button", name="I allow this")).to_be_in_viewport(ratio=1)
+
+
+def asks_for_a_deletion(patient: Visitor, officer: Visitor) -> None:
+    patient.go("My results")
+    patient.press("Potassium")
+    patient.choose("Mark for deletion")
+    patient.press("Close")
+    patient.press("Ask for deletion")
+    patient.can_use("Your request has arrived")
+
+    officer.go("Deletions")
+    officer.sees("Ida Sample (1003)")
+    officer.can_use("Observation/1003-result-0-0")
+    officer.choose("Deleted")
+    officer.type("Answer to the patient", "The laboratory has removed it.")
+    officer.press("Send the answer")
+    officer.sees("The patient can now read your answer")
+    officer.page.close()
+
+    patient.go("My records")
+    patient.press("Corrections and deletions")
+    patient.can_use("The hospital says that it has deleted the record")
+
+
+def test_she_asks_for_a_deletion_blocks_a_stranger_and_takes_the_block_along(region: Region, person: Visit) -> None:
+    patient, clerk, nurse = person(), person(CLERK), f"{PEOPLE[NURSE]}, {A}"
+    joins(patient, clerk, "1003")
+    clerk.page.close()
+    asks_for_a_deletion(patient, person(OFFICER))
+
+    patient.go("Who may look")
+    patient.go("Block somebody")
+    for name, answer in (("Okafor", "This name was not found"), ("grace okafor", "added to the list")):
+        patient.type("First and last name", name)
+        patient.press("Find this person")
+        patient.sees(answer)
+    patient.choose(f"{nurse} (Nurse)")
+    patient.can_use("Block them")
+    patient.press("Block them")
+    blocked = patient.page.get_by_role("listitem").filter(has_text="Lift the block")
+    expect(blocked).to_contain_text(nurse)
+    assert region.city.results("1003") == ["1003-result-0-0"]
+    assert region.city.results("1003", NURSE) in ([], 403)
+
+    clerk = person(CLERK, region.lakeside)
+    finds_at_the_desk(clerk, "2003")
+    clerk.press("Show the code")
+    patient.follows(f"{region.city.portal}#{clerk.shown_qr_code().partition('#')[2]}")
+    clerk.page.close()
+    patient.press("Claim my record")
+    patient.sees(f"For your records at {B}, you have not blocked: {nurse}")
+    patient.can_use("Equal blocks at two hospitals")
+    patient.press("Block them there too")
+    expect(blocked.filter(has_text=f"Records at {B}")).to_contain_text(nurse)
+    patient.can_use("Lift the block")
+    patient.go(A)
+    patient.sees("My results")
+    patient.misses("you have not blocked")
 
 
 def test_an_emergency_finds_a_stranger_and_opens_without_the_own_gateway(region: Region, person: Visit) -> None:

@@ -63,6 +63,8 @@ export interface Kept {
   [account: `shelves/${string}`]: Shelves
   /** Of the visits that the patient has hidden. */
   [account: `visits/${string}`]: VisitDays
+  /** The blocks at other hospitals that she does not want at this one. */
+  [account: `declinedBlocks/${string}`]: string[]
   [account: `given/${string}`]: Record<string, Given>
   [pid: `undelivered/${string}`]: Record<string, Undelivered>
   /** Box secrets that are encrypted to a hospital, until its vault has them. */

@@ -68,6 +68,31 @@ test('the newest document of each hospital is quoted, and one without informatio
   expect(completenessOf(chart, 'medicines').emptiness).toBe('noneRecorded')
 })
 
+test('the last document of a day is quoted', async () => {
+  const documents = ['08', '17', '09'].map((hour) => filed(hour, ccd(hour, `20240301${hour}00-0500`)))
+  expect(quoted(await chartOf(documents), 'allergies')).toEqual(['17'])
+})
+
+test('a later "no information", as text or as an entry, hides no allergy', async () => {
+  const section = [{ code: coded('48765-2'), entry: [{ reference: 'AllergyIntolerance/a' }] }]
+  const entry = [
+    { resource: { resourceType: 'Composition', date: '2025', section } },
+    { resource: { resourceType: 'AllergyIntolerance', id: 'a', code: coded('no-allergy-info') } },
+  ]
+  const chart = await chartOf([
+    filed('1', ccd('Latex', '2023')),
+    filed('2', ccd('Not on file', '2024')),
+    filed('3', JSON.stringify({ entry })),
+  ])
+  expect(quoted(chart, 'allergies')).toEqual(['No information about allergies', 'Not on file', 'Latex'])
+})
+
+test('a scan in a CDA envelope is named as not read, but is no failure', async () => {
+  const scan =
+    '<ClinicalDocument><component><nonXMLBody><text>A scan</text></nonXMLBody></component></ClinicalDocument>'
+  expect((await chartOf([filed('1', scan)])).quotations('allergies')).toMatchObject([{ hasFailed: false }])
+})
+
 test('a summary is found behind many newer letters', async () => {
   const letters = Array.from({ length: 60 }, (_, at) => filed(`${at}`, 'Dear colleague', 'text/plain', 'letter'))
   expect(quoted(await chartOf([...letters, filed('old', ccd('Latex', '2001'))]), 'allergies')).toEqual(['Latex'])
@@ -125,6 +150,7 @@ test('a critical result inside a report raises the alarm in an emergency', async
 })
 
 test('a dose gets no frequency that contradicts its times or its text', () => {
+  expect(dosageText({ timing: { repeat: { count: 1, periodUnit: 'd' } } })).toBe('1×, period unclear')
   const daily = { frequency: 1, period: 1, periodUnit: 'd' } as const
   expect(dosageText({ timing: { repeat: { ...daily, when: ['MORN', 'EVE'] } } })).toBe('every day, morning, evening')
   expect(dosageText({ timing: { repeat: { ...daily, when: ['MORN', 'C'] } } })).toBe('1× a day, morning, with meals')

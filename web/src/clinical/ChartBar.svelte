@@ -6,7 +6,7 @@
   import { shown, words } from '../words'
   import { type Chart } from './chart.svelte'
   import { getSummary } from './context'
-  import { sourceWords } from './source-words'
+  import { sourceWords } from './words'
 
   interface Props {
     chart: Chart

@@ -1,4 +1,4 @@
-<!-- A document's section: the records that it lists, and its own text unless they say it all. -->
+<!-- A document's section: the records that it lists, and its own text, which is folded if all records are here. -->
 <script lang="ts">
   import type { DocumentSection } from './documents'
   import Entries from './Entries.svelte'
@@ -10,11 +10,19 @@
 </script>
 
 <Entries entries={section.entries} {label} />
-{#if !section.isResolved}
+{#snippet text()}
   <!-- svelte-ignore a11y_no_noninteractive_tabindex (keyboard users must be able to scroll a wide table) -->
   <div class="scrolls" role="group" aria-label={label} tabindex="0">
     {#if section.narrative.length}<Narrative nodes={section.narrative} />{:else}{clinicalWords.letter.noNarrative}{/if}
   </div>
+{/snippet}
+{#if !section.isResolved}
+  {@render text()}
+{:else if section.narrative.length}
+  <details>
+    <summary class="soft small">{clinicalWords.documents.text}</summary>
+    {@render text()}
+  </details>
 {/if}
 
 <style>

@@ -14,9 +14,8 @@
   import { Printing } from './printing.svelte'
   import SectionCard from './SectionCard.svelte'
   import { SECTIONS, SELECTORS, type Section } from './sections'
-  import { sourceWords } from './source-words'
   import Timeline from './Timeline.svelte'
-  import { clinicalWords } from './words'
+  import { clinicalWords, sourceWords } from './words'
 
   interface Props {
     chart: Chart
@@ -31,21 +30,22 @@
     /** The hospitals whose records are not here although nothing has failed, and the reasons. */
     absent?: { names: string[]; reasons: string[] }
     printedBy?: string
-    /** The one section to show until the reader chooses a view. */
-    first?: Section
+    /** For a patient: the one section to show, without the lines that are meant for clinicians. */
+    only?: Section
   }
 
-  const { chart, known = {}, actions, explain, notes, absent, printedBy, first }: Props = $props()
+  const { chart, known = {}, actions, explain, notes, absent, printedBy, only }: Props = $props()
   const told = clinicalWords
   const ROWS: Record<'summary' | 'more', Section[][]> = {
     summary: [['results'], ['vitals'], ['letters']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
   const FIRST_COLUMNS: Section[][] = [['allergies'], ['alerts', 'medicines'], ['problems']]
-  let view = $derived<keyof typeof told.views | undefined>(first ? undefined : 'summary')
+  let view = $state<keyof typeof told.views>('summary')
   let opened = $state.raw<Entry>()
 
   const printing = new Printing()
+  const alone = $derived(printing.isActive ? undefined : only)
 
   setSummary({ get chart() { return chart }, get isPrinting() { return printing.isActive }, open: (entry) => (opened = entry) })
 
@@ -76,7 +76,7 @@
 <section class="banner" aria-label={told.patient}>
   <p class="name">{name} {#if identities.some((one) => one.isDeceased)}<span class="badge warning">{deathDates ? told.deceasedOn(deathDates) : told.deceased}</span>{/if}</p>
   <p class="about">{joinTexts([born, who.gender, number && told.number(number)], ' · ')}</p>
-  <BannerWarnings />
+  {#if !alone}<BannerWarnings />{/if}
 </section>
 
 <ChartBar {chart} {printedBy} {lacking}>
@@ -91,12 +91,12 @@
   {#if silent.length}<p>{told.nothingFrom(shown.list(silent))}</p>{/if}
   {#if chart.hospitals.length > 1}<p>{told.sections.medicines}: {told.severalLists}</p>{/if}
   {#snippet views()}
-    <span class="soft" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
-    {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
+    <span class="soft loading" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
+    {#each alone ? [] : Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
   {/snippet}
 </ChartBar>
 {#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
-<CriticalValues />
+{#if !alone || alone === 'results'}<CriticalValues />{/if}
 {#each chart.failures as [hospital, error] (hospital)}{@render trouble(error, hospital)}{/each}
 {#if chart.failures.size}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
 {#each stale as [hospital, error] (hospital)}
@@ -105,17 +105,17 @@
 {/each}
 {#if patchy.length}<p class="note warning" role="status">{sourceWords.patchy(shown.list(patchy))}</p>{/if}
 {@render notes?.()}
-{#if view === 'timeline' && !printing.isActive}
+{#if alone}
+  {#key alone}<SectionCard section={alone} />{/key}
+{:else if view === 'timeline' && !printing.isActive}
   <Timeline />
-{:else if first && !view && !printing.isActive}
-  <SectionCard section={first} />
 {:else}
   {#if view === 'summary' || printing.isActive}
     <div class="essentials" class:columns={!isQuoting}>
       {#each FIRST_COLUMNS as sections (sections)}<div>{#each sections as section (section)}<SectionCard {section} />{/each}</div>{/each}
     </div>
   {/if}
-  {#each printing.isActive || !view || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
+  {#each printing.isActive || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
     <div class="grid">{#each sections as section (section)}<SectionCard {section} />{/each}</div>
   {/each}
 {/if}
@@ -129,6 +129,7 @@
   .banner p { min-width: 0; }
   .name { font-size: 1.35rem; font-weight: 700; line-height: 1.2; }
   .unreviewed { margin-top: 1rem; }
+  .loading:empty { position: absolute; }
   .about { flex-grow: 1; }
   .grid { --column: 27rem; }
   .actions { margin-top: 1rem; gap: 0.4rem; }

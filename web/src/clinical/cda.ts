@@ -25,6 +25,8 @@ export interface CdaDocument {
   title: string
   /** As a FHIR date, or empty. */
   date: string
+  /** The time of day as HHMMSS, as far as it is given. */
+  clock: string
   patients: { name: string; birthDate: string }[]
   authors: string[]
   custodian: string
@@ -166,6 +168,7 @@ export function readCda(xml: string, omitted: string): CdaDocument | null {
   return {
     title: textIn(at(root, 'title')[0]) || (at(root, 'code')[0]?.attributes.displayName ?? ''),
     date: dateIn(at(root, 'effectiveTime')[0]),
+    clock: /^\d{8}(\d*)/.exec(at(root, 'effectiveTime')[0]?.attributes.value ?? '')?.[1] ?? '',
     patients: at(root, 'recordTarget', 'patientRole', 'patient').map((one) => ({
       name: personIn(at(one, 'name')[0]),
       birthDate: dateIn(at(one, 'birthTime')[0]),

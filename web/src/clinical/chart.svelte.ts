@@ -38,7 +38,7 @@ class Feed {
   loadedMs = $state<number>()
   isRefreshing = $state(false)
   /** The documents that the summary quotes. Null for one that could not be read. */
-  documents = $state.raw(new Map<SourceRecord, DocumentContent | null>())
+  documents = $state.raw(new Map<SourceRecord, DocumentContent | null | undefined>())
   isReadingDocuments = $state(false)
   /** For each section: how many records were wanted so far, and the keys of those that came. */
   private readonly pages = new Map<Section, { count: number; keys: Set<string> }>()
@@ -100,7 +100,7 @@ class Feed {
     for (const entry of documentsToRead(this.entries)) {
       const [known, type] = [this.documents.get(entry.record), entry.resource?.resourceType]
       // A stored Composition refers to records that may have arrived or changed since.
-      const isDue = known === undefined || type === 'Composition' || (known === null && kind === 'asked')
+      const isDue = !this.documents.has(entry.record) || type === 'Composition' || (known === null && kind === 'asked')
       if (!isDue || this.isClosed) continue
       this.isReadingDocuments ||= kind !== 'watch'
       const content = kind === 'watch' && type === 'DocumentReference' ? null : await readDocument(entry, this.entries).catch(() => null)

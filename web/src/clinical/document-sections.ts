@@ -8,8 +8,10 @@ import type { Bundle, Composition, CompositionSection, FhirResource, Reference }
 import { utf8 } from '../core/bytes'
 import { type Content, attachmentsOf, textOf } from './attachments'
 import type { CdaSection } from './cda'
+import { isIn, matches } from './codes'
 import { type DocumentContent, type DocumentSection, mayBeStructured, quotedUnder } from './documents'
 import { type Entry, entriesOf, idOf } from './entries'
+import { valuesAt } from './facts'
 import { codesOf, conceptText, listOf } from './fhir'
 import type { SafeNode } from './html'
 import type { Section } from './sections'
@@ -19,6 +21,15 @@ import { clinicalWords } from './words'
 type Resolve = (reference?: Reference) => Entry | undefined
 const { omitted } = clinicalWords.letter
 
+const plainText = (nodes: readonly SafeNode[]): string =>
+  nodes.map((one) => (typeof one === 'string' ? one : plainText(one.children))).join('')
+
+/** Version 1 of the IPS says "no information" with an entry. */
+const saysNothing = ({ resource }: Entry) =>
+  ['code', 'medicationCodeableConcept']
+    .flatMap((path) => valuesAt(resource, `${path}.coding.code`))
+    .some((code) => isIn('noInformation', String(code)))
+
 function narrativeOf({ narrative, sections }: CdaSection): SafeNode[] {
   const heading = (title: string) => ({ tag: 'div', children: [{ tag: 'b', children: [title] }] })
   return [...narrative, ...sections.flatMap((one) => [heading(one.title), ...narrativeOf(one)])]
@@ -27,7 +38,7 @@ function narrativeOf({ narrative, sections }: CdaSection): SafeNode[] {
 function ofCda(section: CdaSection): DocumentSection[] {
   const [under, narrative] = [quotedUnder([section.code]), narrativeOf(section)]
   if (!under) return section.sections.flatMap(ofCda)
-  const isEmpty = section.isUnknown || !narrative.length
+  const isEmpty = section.isUnknown || !narrative.length || matches('noInformationText', plainText(narrative))
   return [{ quotedUnder: under, title: section.title, narrative, isEmpty, entries: [], isResolved: false }]
 }
 
@@ -36,11 +47,12 @@ async function ofComposition(composition: Composition, resolve: Resolve): Promis
   function read(section: CompositionSection, inherited?: Section): DocumentSection[] {
     const [listed, reason, div] = [listOf(section.entry), conceptText(section.emptyReason), section.text?.div]
     const entries = listed.flatMap((one) => resolve(one) ?? [])
+    const isBlank = reason ? !codesOf(section.emptyReason).includes('nilknown') : !div
     const own = {
       quotedUnder: inherited ?? quotedUnder(codesOf(section.code)),
       title: section.title ?? '',
       narrative: div ? safeTree(div, omitted) : reason ? [clinicalWords.documents.empty(reason)] : [],
-      isEmpty: !listed.length && (reason ? !codesOf(section.emptyReason).includes('nilknown') : !div),
+      isEmpty: listed.length ? entries.filter(saysNothing).length === listed.length : isBlank,
       entries: [...new Set(entries)],
       isResolved: listed.length > 0 && entries.length === listed.length,
     }
@@ -97,8 +109,14 @@ export async function readFhirFile(file: Content, container: Entry): Promise<Doc
   return composition ? ofComposition(composition, among(entries, container)) : null
 }
 
-/** Fetch and read a document. `others` are its source's entries. Null if it has no sections to read. It can throw. */
-export async function readDocument(entry: Entry, others: readonly Entry[]): Promise<DocumentContent | null> {
+/**
+ * Fetch and read a document. `others` are its source's entries.
+ * Null if that fails, and undefined for a scan in a CDA envelope. It can throw.
+ */
+export async function readDocument(
+  entry: Entry,
+  others: readonly Entry[],
+): Promise<DocumentContent | null | undefined> {
   if (entry.resource?.resourceType === 'Composition') return ofComposition(entry.resource, among(others, entry))
   const attachment = attachmentsOf(entry).find((one) => mayBeStructured(one.mediaType))
   const file = await attachment?.open()
@@ -106,8 +124,8 @@ export async function readDocument(entry: Entry, others: readonly Entry[]): Prom
   const text = textOf(file).trimStart()
   const cda = text.startsWith('<') && (await import('./cda')).readCda(text, omitted)
   if (!cda) return readFhirFile(file, entry)
-  const { title, date, patients, sections } = cda
+  const { title, date, clock, patients, sections } = cda
   return sections.length
-    ? { title, date, birthDate: patients[0]?.birthDate ?? '', sections: sections.flatMap(ofCda) }
-    : null
+    ? { title, date, clock, birthDate: patients[0]?.birthDate ?? '', sections: sections.flatMap(ofCda) }
+    : undefined
 }

@@ -31,6 +31,8 @@ export interface DocumentSection {
 export interface DocumentContent {
   title: string
   date: string
+  /** Orders the CDA documents of one day. */
+  clock?: string
   birthDate: string
   sections: DocumentSection[]
 }
@@ -58,7 +60,7 @@ function mayHaveSections({ resource, record }: Entry): boolean {
   return !isFromPatient(resource) && (!!quotedUnder(codes) || files.some((one) => mayBeStructured(one?.contentType)))
 }
 
-function isSummary({ resource, title, detail }: Entry): boolean {
+export function isSummary({ resource, title, detail }: Entry): boolean {
   if (resource?.resourceType !== 'DocumentReference' && resource?.resourceType !== 'Composition') return false
   const type = { coding: valuesAt(resource, 'type.coding').filter(Boolean) } as CodeableConcept
   return hasCode(type, 'summaryLoinc') || matches('summaryText', `${title} ${detail}`)
@@ -86,7 +88,9 @@ export function documentsToRead(entries: readonly Entry[]): Entry[] {
 /** Return each hospital's newest statement for a section, and the newest later document that was not read. */
 export function quotationsOf(entries: readonly Entry[], section: Section, contentOf: ContentOf): Quotation[] {
   const dateOf = (one: Entry) => contentOf(one)?.date || writtenOn(one)
-  return byHospital(entries, dateOf).flatMap((letters) => {
+  const clockOf = (one: Entry) => contentOf(one)?.clock ?? ''
+  const latestFirst = entries.toSorted((a, b) => clockOf(b).localeCompare(clockOf(a)))
+  return byHospital(latestFirst, dateOf).flatMap((letters) => {
     const found: Quotation[] = []
     for (const entry of letters.filter((one) => mayHaveSections(one) || isSummary(one))) {
       const content = contentOf(entry)

@@ -81,7 +81,8 @@ function repeatText(repeat: TimingRepeat, prescribed = ''): string {
     ...listOf(repeat.when).map((code) => `${termOf(told.when, code)} ${offset}`.trim()),
     !repeat.when && offset,
     duration && (isWholeCourse(repeat) ? told.over(duration) : told.each(duration)),
-    count && told.total(count),
+    // A unit without a period, as in HL7's own IPS examples, leaves open whether the count is for each day or in all.
+    count && (repeat.periodUnit && !repeat.period ? told.unclear(count) : told.total(count)),
     length && told.over(length),
     repeat.boundsRange && told.over(rangeText(repeat.boundsRange)),
     periodText(repeat.boundsPeriod),

@@ -1,10 +1,10 @@
-/** The sentences of the clinical rules (p2pledger/i18n/clinical), with those of the chart. Only a chart waits for them. */
+/** The sentences of an open chart, from p2pledger/i18n. They are one download, and the access log does not wait for it. */
 
 import { language } from '../language'
 import { loaders } from '../words/clinical'
 import type english from '../words/clinical-en'
-import { chartWords } from './chart-words'
 
 const own: typeof english = (await loaders[language]()).default
 
+export const { chart: chartWords, rights: rightsWords, sources: sourceWords } = own
 export const clinicalWords = { ...chartWords, ...own }

@@ -22,15 +22,22 @@ export function namesActor(commits: readonly Bytes[] | undefined, salt: Bytes, {
   return (commits ?? []).some((one) => equal(one, commit))
 }
 
-export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16)): Value => encodeReaderBlock({ consentId: id, pid, capacity: 'patient', kind: kind as Exclude<ActorKind, 'role'>, handle, validToMs: NEVER_MS })
+export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16), validToMs = NEVER_MS): Value => encodeReaderBlock({ consentId: id, pid, capacity: 'patient', kind: kind as Exclude<ActorKind, 'role'>, handle, validToMs })
 
 export const isPersonalGroup = (handle: Bytes, employer: Bytes): boolean => equal(handle.subarray(0, 8), tagged('p2pl/personal-group/1', employer).subarray(0, 8))
 
-/** Return the person in a SignedName, or null unless it is for a personal group and their employer has signed it. */
-export function checkName(chain: Bytes, members: readonly Member[], signed: Value) {
+/** Return the person in a SignedName, or null unless their employer has signed it. */
+export function signedStaff(chain: Bytes, members: readonly Member[], signed: Value) {
   const { organisation, handle, name, signature } = decodeSignedName(signed)
   const employer = members.find((one) => equal(one.organisation, organisation))
-  if (!employer || !isPersonalGroup(handle, employer.organisation)) return null
+  if (!employer) return null
+  const kind: ActorKind = isPersonalGroup(handle, employer.organisation) ? 'group' : 'person'
   const message = said('p2pl/staff-name/1', chain, pack([employer.organisation, handle, name]))
-  return isSigned(employer.account, message, signature) ? { employer, handle, name: `${name}, ${employer.name}` } : null
+  return isSigned(employer.account, message, signature) ? { employer, kind, handle, name: `${name}, ${employer.name}` } : null
+}
+
+/** Like `signedStaff`, but only for a personal group. A permission needs that, because no other member can claim one. */
+export function checkName(chain: Bytes, members: readonly Member[], signed: Value) {
+  const staff = signedStaff(chain, members, signed)
+  return staff?.kind === 'group' ? staff : null
 }

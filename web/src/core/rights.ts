@@ -1,6 +1,6 @@
 /** Notes and requests for corrections, at the vault of a patient's hospital (p2pledger/vault/rights_wire.py). */
 
-import { type Bytes, demand, fail } from './bytes'
+import { type Bytes, concat, demand, equal, fail, random, utf8 } from './bytes'
 import { pack, unpack } from './codec'
 import { list } from './decoding'
 import { sealTo } from './sealing'
@@ -10,6 +10,11 @@ import * as wire from './wire/requests'
 import { type Correction, type DisputedRecord, decodeCorrection, decodeCorrectionsReply } from './wire/rights'
 
 const NAME_CHARACTERS_MAX = 300
+const DELETION_MARK = utf8('deletion')
+
+/** Return the id of a request that asks for a record on a FHIR server to be deleted, instead of corrected. */
+export const deletionId = (): Bytes => concat(DELETION_MARK, random(8))
+export const isDeletion = (id: Bytes): boolean => equal(id.subarray(0, 8), DELETION_MARK)
 
 /** A patient's id at a hospital, and the hospital's box key. */
 export interface Recipient {

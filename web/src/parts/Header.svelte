@@ -12,15 +12,15 @@
 <script lang="ts">
   import { type Snippet } from 'svelte'
 
-  const { links = {}, current, children }: { links?: Record<string, string>; current?: string; children?: Snippet } = $props()
+  const { links = {}, current, home, children }: { links?: Record<string, string>; current?: string; home?: string; children?: Snippet } = $props()
 </script>
 
 <header>
   <div class="bar">
-    <p class="sender">
+    <a class="sender" href={home}>
       <svg viewBox="0 0 32 32" width="32" height="32" aria-hidden="true"><rect width="32" height="32" rx="8" /><path d="M13 8h6v5h5v6h-5v5h-6v-5H8v-6h5z" /></svg>
       {sender}
-    </p>
+    </a>
     {#if Object.keys(links).length}
       <nav>
         {#each Object.entries(links) as [key, name] (key)}<a href="#{key}" aria-current={key === current ? 'page' : undefined}>{name}</a>{/each}
@@ -33,20 +33,20 @@
 <style>
   header { background: var(--card); border-bottom: 1px solid var(--line); }
   .bar { display: flex; flex-wrap: wrap; align-items: center; gap: 0 2.5rem; max-width: 76rem; margin: 0 auto; padding: 0 var(--gutter); }
-  .sender { display: flex; align-items: center; gap: 0.6rem; min-height: 3.25rem; font-size: 1.1rem; font-weight: 700; line-height: 1.15; }
+  .sender { color: inherit; text-decoration: none; display: flex; align-items: center; gap: 0.6rem; min-height: 3.25rem; font-size: 1.1rem; font-weight: 700; line-height: 1.15; }
   svg { flex: none; fill: var(--proven); }
   path { fill: var(--on-solid); }
   .row { margin-left: auto; }
-  a { display: grid; place-items: center; min-height: 3.25rem; padding: 3px 0 0; color: var(--soft); font-weight: 550; text-decoration: none; border-bottom: 3px solid transparent; }
+  nav a { display: grid; place-items: center; min-height: 3.25rem; padding: 3px 0 0; color: var(--soft); font-weight: 550; text-decoration: none; border-bottom: 3px solid transparent; }
   a:hover { color: var(--ink); }
-  a[aria-current] { color: var(--proven); border-color: var(--proven); }
+  nav a[aria-current] { color: var(--proven); border-color: var(--proven); }
   @media (max-width: 62rem) {
     .bar { column-gap: 0.5rem; }
     nav { order: 1; flex: 1 0 100%; }
   }
   @media (max-width: 40rem) {
     nav { display: grid; grid-template-columns: repeat(3, 1fr); gap: 0.15rem; padding: 0.2rem 0 0.4rem; }
-    a { min-height: 2.5rem; padding: 0.2rem; font-size: 0.83rem; line-height: 1.15; text-align: center; overflow-wrap: anywhere; border: 0; border-radius: 8px; }
-    a[aria-current] { font-weight: 700; background: var(--wash); }
+    nav a { min-height: 2.5rem; padding: 0.2rem; font-size: 0.83rem; line-height: 1.15; text-align: center; overflow-wrap: anywhere; border: 0; border-radius: 8px; }
+    nav a[aria-current] { font-weight: 700; background: var(--wash); }
   }
 </style>

@@ -18,6 +18,7 @@
   import OtherPortals from './OtherPortals.svelte'
   import { Patient } from './patient.svelte'
   import Servers from './Servers.svelte'
+  import { mustChooseWayBack } from './sign-in/way-back'
   import Start from './Start.svelte'
   import { fetchView } from './view'
 
@@ -50,7 +51,7 @@
     const patient = new Patient(ledger, persona, view)
     if (last) void patient.renew()
     else await keep(`view/${patient.id}`, view)
-    if ((await kept('wayBackDue')) && (await (await import('./sign-in/way-back')).mustChooseWayBack(patient))) return { step: 'wayBack', ledger, patient } as const
+    if ((await kept('wayBackDue')) && (await mustChooseWayBack(patient))) return { step: 'wayBack', ledger, patient } as const
     return { step: 'home', ledger, patient } as const
   }
 

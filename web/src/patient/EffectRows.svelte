@@ -20,6 +20,10 @@
   }
 
   const seen = ({ extents, otherwise }: Sight) => (amount(extents) === amount(otherwise) ? amount(extents) : told.conditional(amount(extents), amount(otherwise)))
+
+  /** Whether a new permission or else a new restriction is the only change, and the amounts are too coarse to show it. */
+  const isSlight = (before: Sight, after: Sight) =>
+    seen(before) === seen(after) && after.through.some(isNew) !== after.limitedBy.some(isNew) && after.through.filter((id) => !isNew(id)).length === before.through.length
 </script>
 
 <ul class="effects">
@@ -27,11 +31,15 @@
     <li>
       <p><strong>{names.audience(patient, audience)}</strong></p>
       <p class="soft small">{told.for(purposesText(purposes))}</p>
-      {#if before && seen(before) !== seen(sight)}<p class="soft">{told.before(seen(before))}</p>{/if}
-      <p>{(before ? told.after : isChange ? told.same : told.now)(seen(sight))}</p>
-      {#if sight.through.length}<p class="soft small">{told.through(shown.list(sight.through.map((id) => (isNew(id) ? told.thisPermission : names.basis(patient, id)))))}</p>{/if}
-      {#if sight.limitedBy.some(isNew)}<p class="soft small">{told.thisRestriction}</p>{/if}
-      {#each sight.limitedBy.filter((id) => !isNew(id)) as id (hex(id))}<p class="soft small">{consentWords.terms.reason(names.denial(patient, id))}</p>{/each}
+      {#if before && isSlight(before, sight)}
+        <p>{sight.through.some(isNew) ? told.plus : told.minus}</p>
+      {:else}
+        {#if before && seen(before) !== seen(sight)}<p class="soft">{told.before(seen(before))}</p>{/if}
+        <p>{(before ? told.after : isChange ? told.same : told.now)(seen(sight))}</p>
+        {#if sight.through.length}<p class="soft small">{told.through(shown.list(sight.through.map((id) => (isNew(id) ? told.thisPermission : names.basis(patient, id)))))}</p>{/if}
+        {#if sight.limitedBy.some(isNew)}<p class="soft small">{told.thisRestriction}</p>{/if}
+        {#each sight.limitedBy.filter((id) => !isNew(id)) as id (hex(id))}<p class="soft small">{consentWords.terms.reason(names.denial(patient, id))}</p>{/each}
+      {/if}
     </li>
   {/each}
 </ul>

@@ -3,15 +3,14 @@
   import { equal } from '../core/bytes'
   import { WrongFile } from '../core/errors'
   import { type Wallet } from '../core/keyring'
-  import { type CopiedBatch, readCopy } from '../core/records'
+  import { readCopy } from '../core/records'
   import Pick from '../parts/Pick.svelte'
   import { words } from '../words'
+  import type { Filed } from './chart-access'
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
 
-  interface Filed { patient: Patient; copy: CopiedBatch[] }
-
-  const { patients, isOnline, use }: { patients: readonly Patient[]; isOnline: boolean; use: (wallet: Wallet, filed?: Filed) => unknown } = $props()
+  const { patients, isOnline, isEager, use }: { patients: readonly Patient[]; isOnline: boolean; isEager?: boolean; use: (wallet: Wallet, filed?: Filed) => unknown } = $props()
   let filed = $state.raw<Filed>()
 
   async function take(file: File) {
@@ -25,7 +24,7 @@
 {#if filed}
   <Unlock action={words.start.go} use={(wallet) => use(wallet, filed)} />
 {:else}
-  {#if isOnline}<Unlock action={words.records.fetch} use={(wallet) => use(wallet)} />{/if}
+  {#if isOnline}<Unlock action={words.records.fetch} {isEager} use={(wallet) => use(wallet)} />{/if}
   <p class={isOnline ? 'limits' : 'lead'}>{isOnline ? words.records.orFile : words.records.lead}</p>
   <Pick label={words.pick} bytesMax={2 ** 28} {take} />
 {/if}

@@ -37,7 +37,7 @@
 {#if place === 'for'}
   <Later>{#snippet children({ ActingFor })}<ActingFor {person} {link} />{/snippet}</Later>
 {:else}
-  <Header links={words.nav} current={place || 'looked'} />
+  <Header links={words.nav} current={place} home="#" />
   <main class:wide={place === 'records'}>
     <div class="notices">
       <p class="soft" role="status">{person.patients.some((one) => one.isChecking) ? words.looked.checking : ''}</p>
@@ -53,7 +53,8 @@
         </div>
       {/if}
     </div>
-    {#key `${patient.id} ${link}`}
+    <!-- The records stay open while she moves between her results, medicines and letters. -->
+    {#key `${patient.id} ${place === 'records' ? '' : link}`}
       {#if place === 'help'}
         <Later>{#snippet children({ Help })}<Help ledger={patient.ledger} {link} />{/snippet}</Later>
       {:else if place === 'backup'}

@@ -17,12 +17,14 @@
   import ShownRecords from './ShownRecords.svelte'
 
   const { person, patient, lines }: { person: Person; patient: Patient; lines: Line[] } = $props()
-  const line = $derived(lines[0]!)
+  const allowed = $derived(lines.filter((one) => outcomeOf(one) !== 'refused'))
+  const line = $derived(allowed.find((one) => !one.isEmpty) ?? allowed[0] ?? lines[0]!)
+  const objected = $derived(lines.find((one) => one.decision === Code.objection)?.consent)
   const told = words.entry
   const { view, explanations } = $derived(patient)
   const explanation = $derived(explanations.of(line))
   const verdicts = $derived(lines.flatMap((one) => [view.reviews[hex(one.access)]?.verdict, explanations.of(one)?.complaint?.answer?.verdict]))
-  const classes = $derived([...new Set(lines.flatMap((one) => explanations.of(one)?.classes ?? []))])
+  const classes = $derived([...new Set(allowed.flatMap((one) => explanations.of(one)?.classes ?? []))])
   let isOpen = $state(false)
   const listOf = (keys: string[], names: Record<string, string>) => shown.list(keys.map((key) => names[key] ?? key))
 
@@ -38,9 +40,10 @@
     {#if explanation?.roles.length}<span class="badge">{listOf(explanation.roles, told.roles)}</span>{/if}
     <At {person} {patient} />
   </p>
-  <p class="what">{lines.length === 1 ? what(line) : outcomeOf(line) === 'emergency' ? told.emergencyOpening : told.opening}</p>
-  {#if line.decision === Code.objection && line.consent}
-    <Later>{#snippet children({ DenialReason })}<DenialReason {person} {patient} consent={line.consent!} />{/snippet}</Later>
+  <p class="what">{allowed.length < 2 || line.isEmpty ? what(line) : outcomeOf(line) === 'emergency' ? told.emergencyOpening : told.opening}</p>
+  {#if objected}
+    {#if !line.decision}<p>{told.partRefused}</p>{/if}
+    <Later>{#snippet children({ DenialReason })}<DenialReason {person} {patient} consent={objected} />{/snippet}</Later>
   {/if}
   {#if classes.length}<p>{told.kinds(listOf(classes, told.classes))}</p>{/if}
   {#each line.policies ?? [] as { name, reason }}<p>{reason === null ? words.policies.agreed(name) : words.policies.refused(name, reason)}</p>{/each}
@@ -48,7 +51,7 @@
   <p>{reviewOf(view, line)}</p>
   <p class="soft">{shown.moment(line.timeMs)} · {line.basis === 'proxy' ? words.looked.onBehalf : purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
   {#if line.isUnproven}<p class="soft small">{words.looked.gap.unproven}</p>{/if}
-  <ShownRecords {patient} {lines} />
+  <ShownRecords {patient} lines={allowed.length ? allowed : lines} />
   {#if lines.length > 1}
     <details bind:open={isOpen}>
       <summary>{told.lines(lines.length)}</summary>

@@ -1,4 +1,4 @@
-<!-- Names the records of one vault access. The names are health data, so this needs an unlock and stores none of them. -->
+<!-- Names the records of one log entry's vault accesses. The names are health data, so this needs an unlock and stores none of them. -->
 <script lang="ts">
   import { type Entry, entriesOf, newestFirst, resourceOf } from '../clinical/entries'
   import { dateText } from '../clinical/fhir'
@@ -14,10 +14,11 @@
   import Unlock from './Unlock.svelte'
   import { chartWords } from '../clinical/chart-words'
 
-  const { patient, line }: { patient: Patient; line: Line } = $props()
+  const { patient, lines }: { patient: Patient; lines: Line[] } = $props()
   const UNFOLDED_MAX = 20
   /** Null if the vault has no list. */
   let found = $state.raw<{ entries: Entry[]; total: number } | null>()
+  let isPartial = $state(false)
 
   async function describe(wallet: Wallet, keys: Set<string>): Promise<Entry[]> {
     const chart = await openChart(patient, wallet)
@@ -30,15 +31,23 @@
   }
 
   async function use(wallet: Wallet) {
-    const refs = await patient.ledger.atVault(patient.persona, (vault) => fetchScope(vault, patient.persona.did, line))
-    found = refs && { entries: await describe(wallet, new Set(refs.map((ref) => recordKey(...ref)))), total: refs.length }
+    const [keys, asked] = [new Set<string>(), lines]
+    isPartial = false
+    await patient.ledger.atVault(patient.persona, async (vault) => {
+      for (const line of asked) {
+        const refs = await fetchScope(vault, patient.persona.did, line)
+        isPartial ||= !refs
+        for (const ref of refs ?? []) keys.add(recordKey(...ref))
+      }
+    })
+    found = isPartial && !keys.size ? null : { entries: await describe(wallet, keys), total: keys.size }
   }
 </script>
 
 {#if found}
   {@const bySection = Map.groupBy(found.entries, (one) => one.section)}
   {@const missing = found.total - found.entries.length}
-  <p class="note {missing ? 'warning' : 'success'}" role="status">{missing ? words.entry.unnamed(words.count(missing)) : words.leases.proven}</p>
+  <p class="note {missing || isPartial ? 'warning' : 'success'}" role="status">{isPartial ? words.entry.partList : missing ? words.entry.unnamed(words.count(missing)) : words.leases.proven}</p>
   {#each SECTIONS.filter((one) => bySection.has(one)) as section (section)}
     {@const entries = bySection.get(section)!}
     <details open={found.total <= UNFOLDED_MAX}>

@@ -3,44 +3,40 @@
   import { hex } from '../core/bytes'
   import { Unavailable } from '../core/errors'
   import { type Wallet } from '../core/keyring'
-  import { type CopiedBatch, type OwnRecord, askErasure } from '../core/records'
-  import { keep, kept } from '../keep'
+  import { kept } from '../keep'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
   import At from './At.svelte'
+  import type { ChartAccess, Filed } from './chart-access'
   import DeletionLetter from './DeletionLetter.svelte'
   import Fetch from './Fetch.svelte'
-  import type OwnSummary from './OwnSummary.svelte'
-  import { type Patient } from './patient.svelte'
+  import type OpenChart from './OpenChart.svelte'
   import { type Person, keepKeys } from './person.svelte'
+  import Shortcuts from './Shortcuts.svelte'
 
   const { person, link }: { person: Person; link: string } = $props()
   const told = words.records
-  const first = $derived((['results', 'medicines', 'letters'] as const).find((one) => one === link))
+  const only = $derived((['results', 'medicines', 'letters'] as const).find((one) => one === link))
   const isOnline = $derived(person.patients.some(({ ledger, persona }) => ledger.hasVault(persona.organisation) || ledger.hasGateway(persona.organisation)))
   const deletions = $derived(person.patients.flatMap((patient) => patient.view.deletions.map((one) => ({ patient, one }))))
-  let opened = $state.raw<{ Screen: typeof OwnSummary; wallet: Wallet; filed?: { patient: Patient; copy: CopiedBatch[] } }>()
+  let opened = $state.raw<{ Screen: typeof OpenChart; access: ChartAccess }>()
 
-  async function open(wallet: Wallet, filed?: { patient: Patient; copy: CopiedBatch[] }) {
+  async function open(wallet: Wallet, filed?: Filed) {
     await keepKeys(person.patients[0]!.ledger, wallet)
     void person.findHospitals()
-    const { OwnSummary: Screen } = await import('./record-screens').catch(() => Promise.reject(new Unavailable('the screen did not load')))
-    opened = { Screen, wallet, filed }
-  }
-
-  async function erase(patient: Patient, records: OwnRecord[]) {
-    const { id, operation, letter } = askErasure(patient.view.pid, patient.house.box, records)
-    await keep(`letter/${hex(id)}`, letter)
-    await patient.sign(operation)
+    const { OpenChart: Screen, asOwner } = await import('./record-screens').catch(() => Promise.reject(new Unavailable('the screen did not load')))
+    opened = { Screen, access: asOwner(person, wallet, filed) }
   }
 </script>
 
 <div class:locked={!opened}>
-  <Title text={words.nav.records} />
+  <Title text={only ? words.shortcuts[only] : words.nav.records} />
   {#if opened}
-    <opened.Screen {person} wallet={opened.wallet} filed={opened.filed} {erase} {first} />
+    {#if person.unreached.length}<p class="note warning">{words.hospitals.unasked(shown.list(person.unreached.map((one) => one.name)))}</p>{/if}
+    <opened.Screen access={opened.access} {only} />
+    {#if only}<Shortcuts />{/if}
   {:else}
-    <Fetch patients={person.patients} {isOnline} use={open} />
+    <Fetch patients={person.patients} {isOnline} isEager={Boolean(only)} use={open} />
   {/if}
 
   {#if deletions.length}<h2>{told.deletions}</h2>{/if}

@@ -7,6 +7,7 @@
   import { shown, words } from '../words'
   import { deliver } from './delivery'
   import Later from './Later.svelte'
+  import { blocksMissingAt } from './missing-blocks'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import { depositSpareKeys } from './spare-keys'
@@ -33,6 +34,9 @@
 
 {#each person.patients.filter(hasOlderDenials) as patient (patient.id)}
   <Later>{#snippet children({ SigningReminder })}<SigningReminder {person} {patient} />{/snippet}</Later>
+{/each}
+{#each person.patients.filter((one) => blocksMissingAt(one, person).length) as patient (patient.id)}
+  <Later>{#snippet children({ BlockOffer })}<BlockOffer {person} {patient} />{/snippet}</Later>
 {/each}
 {#await loading then [replacing, replaced, waiting, isBackupDue]}
   {#if replacing || replaced || waiting || isBackupDue}

@@ -8,14 +8,39 @@
 </script>
 
 <div>
-  {#each Object.entries(links) as [place, name] (place)}<a class="button" href="#{place}">{name}</a>{/each}
+  {#each Object.entries(links) as [place, name] (place)}<a href="#{place}">{name}</a>{/each}
 </div>
 
 <style>
   div {
-    display: grid;
-    grid-template-columns: repeat(auto-fit, minmax(12rem, 1fr));
-    gap: 0.4rem;
-    margin-bottom: 1.5rem;
+    max-width: 42rem;
+    margin: 0.75rem 0 1.5rem;
+    background: var(--card);
+    border: 1px solid var(--line);
+    border-radius: var(--radius);
+  }
+  a {
+    display: flex;
+    align-items: center;
+    justify-content: space-between;
+    padding: 0.9rem 1.1rem;
+    font-size: 1.15rem;
+    font-weight: 600;
+    text-decoration: none;
+  }
+  a + a {
+    border-top: 1px solid var(--line);
+  }
+  a::after {
+    content: '';
+    padding: 0.22rem;
+    border: solid;
+    border-width: 2px 2px 0 0;
+    rotate: 45deg;
+  }
+  @media print {
+    div {
+      display: none;
+    }
   }
 </style>

@@ -11,6 +11,8 @@
 
   const { patient, lines }: { patient: Patient; lines: Line[] } = $props()
   const line = $derived(lines[0]!)
+  const searched = $derived(lines.filter(isByGateway))
+  const served = $derived(lines.filter((one) => !isByGateway(one) && one.scope && !one.decision && one.records && !one.isEmpty && one.basis !== 'owner'))
   const told = words.leases
   const TONES = { proven: 'success', stated: '', mismatch: 'warning' }
   const task = new Task()
@@ -19,16 +21,17 @@
   const hasVault = $derived(patient.ledger.hasVault(patient.persona.organisation))
 
   async function check() {
-    const asked = lines // A close that arrives meanwhile may cover more than this reply has.
+    const asked = searched // A close that arrives meanwhile may cover more than this reply has.
     list = null
     const details = await patient.ledger.atVault(patient.persona, (vault) => fetchDetailRows(vault, line.pid))
-    const lists = asked.map((one) => shownUnder(one, details)) // Only a lease has a proof, and it is always alone.
-    list = { proof: lists[0]!.proof, records: [...new Set(lists.flatMap((one) => one.records))] }
+    const lists = asked.map((one) => shownUnder(one, details))
+    const weakest = (['mismatch', 'stated', 'proven'] as const).find((proof) => lists.some((one) => one.proof === proof))!
+    list = { proof: weakest, records: [...new Set(lists.flatMap((one) => one.records))] }
   }
 </script>
 
-{#if isByGateway(line) && hasVault}
-  <details ontoggle={({ currentTarget }) => currentTarget.open && task.run(check)}>
+{#if hasVault && searched.length + served.length}
+  <details bind:open={isOpen} ontoggle={({ currentTarget }) => currentTarget.open && searched.length && task.run(check)}>
     <summary>{told.title}</summary>
     <Progress {task} />
     {#if list}
@@ -41,11 +44,7 @@
       </dl>
       {#if !list.records.length}<p class="soft">{told.nothing}</p>{/if}
     {/if}
-  </details>
-{:else if hasVault && line.scope && !line.decision && line.records && !line.isEmpty && line.basis !== 'owner'}
-  <details bind:open={isOpen}>
-    <summary>{told.title}</summary>
-    {#if isOpen}<Later>{#snippet children({ OpenedRecords })}<OpenedRecords {patient} {line} />{/snippet}</Later>{/if}
+    {#if isOpen && served.length}<Later>{#snippet children({ OpenedRecords })}<OpenedRecords {patient} lines={served} />{/snippet}</Later>{/if}
   </details>
 {/if}
 

@@ -16,9 +16,11 @@
     tone?: 'danger' | 'plain'
     /** Show the password field only after the first press, for screens with several such buttons. */
     isFolded?: boolean
+    /** Ask for the passkey at once, because the tap that has led here has said what she wants. */
+    isEager?: boolean
     children?: Snippet
   }
-  const { action, use, file, tone, isFolded = false, children }: Props = $props()
+  const { action, use, file, tone, isFolded = false, isEager, children }: Props = $props()
   let isAsking = $derived(!isFolded)
   let password = $state('')
   let isWrong = $state(false)
@@ -39,7 +41,7 @@
 </script>
 
 {#await file ? undefined : kept('passkey') then passkey}
-  <Form {action} {tone} {work}>
+  <Form {action} {tone} {work} isEager={isEager && Boolean(passkey)}>
     {@render children?.()}
     {#if !passkey && isAsking}
       <label class="field">

@@ -120,11 +120,15 @@ export class ConsentNames {
     return actors.length ? shown.list(actors.map((one) => this.actor(patient, one))) : words.may.anybody
   }
 
+  blocked(patient: Patient, block: Permission): NamedActor | undefined {
+    return this.actors(patient).find((actor) => blocks(block, actor))
+  }
+
   /** Whom a consent is for, or undefined while that is unknown. */
   whom(patient: Patient, one: Permission): string | undefined {
     if (one.restriction) return this.actorList(patient, one.restriction.readers)
     if (one.isForAnybody) return words.may.anybody
-    if (one.isBlock) return this.actors(patient).find((actor) => blocks(one, actor))?.name
+    if (one.isBlock) return this.blocked(patient, one)?.name
     const id = hex(one.consent)
     return this.stored[patient.id]?.given?.[id]?.whom ?? this.fetched[patient.id]?.[id]?.name
   }

@@ -6,7 +6,7 @@ import { type Bytes, concat, equal, hex } from '../core/bytes'
 import { sourceOf } from '../core/decoding'
 import { Code } from '../core/errors'
 import { type Line } from '../core/log'
-import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle } from '../core/readers'
+import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle, signedStaff } from '../core/readers'
 import { type Row } from '../core/rows'
 import { askVault } from '../core/vault'
 import { type ReaderNote, decodeCredential, decodeReaderNotesReply } from '../core/wire/readers'
@@ -29,7 +29,7 @@ export interface Reader extends Actor {
   /** From the access log: the identity behind a personal group. */
   device?: Bytes
 }
-export interface NamedActor extends Actor { name: string }
+export interface NamedActor extends Actor { name: string; signed?: Row }
 /** `isRepeat` marks a further browser of somebody who is listed earlier. */
 export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean; isRepeat?: boolean }
 
@@ -88,6 +88,8 @@ export const hasBlocked = ({ view }: Patient, actor: Actor, setAside: readonly B
 
 /** Return the name in a vault's note, if the chain and the employer's signature bear it out. */
 export async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, { actor, name: signed, device }: ReaderNote): Promise<string | undefined> {
+  const blocked = signed && blocks(permission, actor) && signedStaff(patient.ledger.chain, patient.view.members, sourceOf(signed))
+  if (blocked && equal(blocked.handle, actor.handle)) return blocked.name
   if (permission.actors?.length !== 1 || !namesActor(permission.actors, actor.salt, actor)) return undefined
   if (actor.kind === 'role') return equal(actor.handle, roleHandle('physician')) ? words.allow.doctors : undefined
   if (actor.kind !== 'group') return readers.find((one) => one.kind === actor.kind && equal(one.handle, actor.handle))?.name
@@ -103,14 +105,14 @@ export async function nameInNote(patient: Patient, readers: readonly ListedReade
 export async function fetchReaderNames(patient: Patient, readers: readonly ListedReader[]): Promise<Record<string, NamedActor>> {
   const { ledger, persona, view, id } = patient
   const given = (await kept(`given/${id}`)) ?? {}
-  const unnamed = view.permissions.filter((one) => !one.isBlock && !one.restriction && !one.isForAnybody && !given[hex(one.consent)])
+  const unnamed = view.permissions.filter((one) => !readers.some((reader) => blocks(one, reader)) && !one.restriction && !one.isForAnybody && !given[hex(one.consent)])
   if (!unnamed.length || !ledger.hasVault(persona.organisation)) return {}
   const { notes } = await ledger.atVault(persona, (vault) => askVault(vault, encodeListReaderNotes({ pid: view.pid }), decodeReaderNotesReply))
   const names: Record<string, NamedActor> = {}
   for (const permission of unnamed) {
     const note = notes.find((one) => equal(one.consentId, permission.consent))
     const name = note && (await nameInNote(patient, readers, permission, note))
-    if (name) names[hex(permission.consent)] = { kind: note.actor.kind, handle: note.actor.handle, name }
+    if (name) names[hex(permission.consent)] = { kind: note.actor.kind, handle: note.actor.handle, name, signed: note.name ? sourceOf(note.name) : undefined }
   }
   return names
 }

@@ -1,4 +1,5 @@
-/** The screens that show open records. They are one script, which loads after an unlock. */
+/** What shows open records. It is one script, which loads after an unlock. */
 
-export { default as CarerSummary } from './carers/CarerSummary.svelte'
-export { default as OwnSummary } from './OwnSummary.svelte'
+export { asCarer } from './carers/chart-access'
+export { asOwner } from './chart-access'
+export { default as OpenChart } from './OpenChart.svelte'

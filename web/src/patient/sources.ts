@@ -110,18 +110,20 @@ const gatewaySource = (patient: Patient, wallet: Wallet): Source =>
  * Return a hospital's vault and gateway. Each asks the hospital's portal whether it exists only when it first loads, so
  * that a slow hospital shows as loading, and does not delay the others.
  */
-export function onlineSources(patient: Patient, wallet: Wallet, onClosed: () => void): Source[] {
-  const sources = { vault: vaultSource(patient, wallet, onClosed), gateway: gatewaySource(patient, wallet) }
+export function whereOffered(ledger: Patient['ledger'], { name, organisation }: Patient['house'], sources: Record<'vault' | 'gateway', Source>): Source[] {
   return (['vault', 'gateway'] as const).map((kind) => ({
-    name: patient.house.name,
+    name,
     binary: (id) => sources[kind].binary(id),
     async *renew(wanted) {
-      if ((await patient.ledger.recordSources(patient.persona.organisation))[kind]) yield* sources[kind].renew!(wanted, false)
+      if ((await ledger.recordSources(organisation))[kind]) yield* sources[kind].renew!(wanted, false)
     },
     async *load(wanted) {
-      const offered = await patient.ledger.recordSources(patient.persona.organisation)
+      const offered = await ledger.recordSources(organisation)
       if (offered[kind]) yield* sources[kind].load(wanted)
       else yield* SECTIONS.map((section): Page => ({ section, records: [], coverage: 'full', hasMore: false }))
     },
   }))
 }
+
+export const onlineSources = (patient: Patient, wallet: Wallet, onClosed: () => void): Source[] =>
+  whereOffered(patient.ledger, patient.house, { vault: vaultSource(patient, wallet, onClosed), gateway: gatewaySource(patient, wallet) })

@@ -5,9 +5,8 @@
   import { Explained } from '../../core/errors'
   import { MESSAGE_CHARACTERS_MAX } from '../../core/privacy'
   import { requestCorrection } from '../../core/rights'
-  import { type DisputedRecord } from '../../core/wire/rights'
   import Form from '../../parts/Form.svelte'
-  import { type Sender, sendTo } from './sending'
+  import { type Sender, disputed, sendTo } from './sending'
   import { rightsWords } from './words'
 
   /** `actingFor` is the patient's name, if a carer asks. */
@@ -17,11 +16,6 @@
   let isSent = $state(false)
   /** A second attempt with the same words keeps its id, in case the first one arrived after all. */
   let attempt: { id: Uint8Array; text: string } | undefined
-
-  function disputed({ title, resource, record: { stored, mediaType } }: Entry): DisputedRecord {
-    const name = resource ? [resource.resourceType, resource.id].filter(Boolean).join('/') : mediaType
-    return { title, name, stored: stored ? { batchId: stored.batch, index: stored.index } : null }
-  }
 
   async function send() {
     if (!text.trim()) throw new Explained(rightsWords.empty)

@@ -3,7 +3,7 @@
   import { hex } from '../../core/bytes'
   import { type Wallet, boxSecrets } from '../../core/keyring'
   import { boxOpener } from '../../core/opening'
-  import { dueMsOf, fetchCorrections } from '../../core/rights'
+  import { dueMsOf, fetchCorrections, isDeletion } from '../../core/rights'
   import Trouble from '../../parts/Trouble.svelte'
   import { shown, words } from '../../words'
   import { carerName } from '../sentences'
@@ -32,14 +32,18 @@
     {#each corrections?.toReversed() ?? [] as { request, timeMs, answer } (hex(request.id))}
       {@const carer = request.proxy && !sender.proxy && carerName(sender.self.view, request.proxy)}
       <div class="note info">
-        <p><strong dir="auto">{request.record.title}</strong></p>
+        <p><strong dir="auto">{request.record.title || request.record.name}</strong></p>
         <p>
           {carer ? rightsWords.proxy.asked(shown.day(timeMs), carer) : sentences.asked(shown.day(timeMs))}
           <q dir="auto">{request.text}</q>
         </p>
         {#if answer}
           <p>
-            <strong>{sentences.verdicts[answer.verdict]}</strong>
+            <strong>
+              {isDeletion(request.id) && answer.verdict === 'corrected'
+                ? rightsWords.deletion.done
+                : sentences.verdicts[answer.verdict]}
+            </strong>
             {sentences.answered(answer.officer, shown.day(answer.timeMs))}
             <q dir="auto">{answer.text}</q>
           </p>

@@ -6,12 +6,13 @@
   import { saveAs } from '../../files'
   import Form from '../../parts/Form.svelte'
   import { language, words } from '../../words'
+  import type { ChartAccess } from '../chart-access'
   import { bundleOf } from './fhir-bundle'
   import { completeSummary, summaryOf } from './summary-document'
-  import { type Downloads } from './whole-record'
+  import { fetchWholeRecord } from './whole-record'
   import { rightsWords } from './words'
 
-  const { downloads, chart, isCarer }: { downloads: Downloads; chart: Chart; isCarer: boolean } = $props()
+  const { access, chart, isCarer }: { access: ChartAccess; chart: Chart; isCarer: boolean } = $props()
   const sentences = rightsWords.download
   let fetched = $state<number>()
   let saved = $state.raw<{ gaps: string[]; message: string }>()
@@ -26,7 +27,7 @@
     saved = undefined
     fetched = 0
     try {
-      const { holdings, gaps } = await downloads.fetchWholeRecord((count) => (fetched = (fetched ?? 0) + count))
+      const { holdings, gaps } = await fetchWholeRecord(access, (count) => (fetched = (fetched ?? 0) + count))
       saveAs(fileName(sentences.files.records, gaps, 'json'), bundleOf(holdings, gaps, new Date()))
       const count = holdings.reduce((sum, one) => sum + one.records.length, 0)
       saved = { gaps, message: sentences.savedRecords(words.count(count)) }
@@ -38,10 +39,10 @@
   async function savePdf() {
     saved = undefined
     const loading = import('./pdf-writer').catch(() => Promise.reject(new Unavailable('the PDF writer did not load')))
-    const [{ writePdf }] = await Promise.all([loading, downloads.findHospitals?.()])
+    const [{ writePdf }] = await Promise.all([loading, access.findHospitals?.()])
     await completeSummary(chart, () => isOpen)
     if (!isOpen) return
-    const { gaps, ...summary } = summaryOf(chart, downloads.knownGaps())
+    const { gaps, ...summary } = summaryOf(chart, access.knownGaps())
     saveAs(fileName(sentences.files.summary, gaps, 'pdf'), await writePdf(summary, language, rightsWords.pdf))
     saved = { gaps, message: sentences.savedSummary }
   }

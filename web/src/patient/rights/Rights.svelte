@@ -2,28 +2,18 @@
 <script lang="ts">
   import { untrack } from 'svelte'
   import { type Chart } from '../../clinical/chart.svelte'
-  import { type Wallet } from '../../core/keyring'
+  import type { ChartAccess } from '../chart-access'
   import Corrections from './Corrections.svelte'
   import Download from './Download.svelte'
   import NoteForm from './NoteForm.svelte'
-  import { type Sender } from './sending'
-  import { type Downloads } from './whole-record'
   import { rightsWords } from './words'
 
   type Panel = keyof typeof rightsWords.panels
 
-  interface Props {
-    chart: Chart
-    wallet: Wallet
-    downloads: Downloads
-    senders: readonly Sender[]
-    /** Those of the senders who may add a note. */
-    writers?: readonly Sender[]
-    /** The patient's name, if a carer has opened the records. */
-    actingFor?: string
-  }
-
-  const { chart, wallet, downloads, senders, writers = senders, actingFor }: Props = $props()
+  const { chart, access }: { chart: Chart; access: ChartAccess } = $props()
+  const { wallet, actingFor } = $derived(access)
+  const senders = $derived(access.readings())
+  const writers = $derived(senders.filter((one) => one.mayWrite))
   const panels = Object.keys(rightsWords.panels) as Panel[]
   let open = $state<Panel>()
   let hasNewNote = $state(false)
@@ -46,7 +36,7 @@
 {#if open}
   <section class="card" aria-label={rightsWords.panels[open]}>
     {#if open === 'download'}
-      <Download {downloads} {chart} isCarer={actingFor !== undefined} />
+      <Download {access} {chart} isCarer={actingFor !== undefined} />
     {:else if open === 'note' && !writers.length}
       <p>{rightsWords.proxy.noNotes}</p>
     {:else if open === 'note'}

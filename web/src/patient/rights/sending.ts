@@ -1,11 +1,13 @@
 /** Send a note or a request for a correction to a hospital, as the patient or as her carer. */
 
+import type { Entry } from '../../clinical/entries'
 import { type Bytes } from '../../core/bytes'
 import { Code, Explained, Refused } from '../../core/errors'
 import { type Member } from '../../core/founding'
 import { type Persona } from '../../core/keyring'
 import { type Recipient } from '../../core/rights'
 import { type VaultLine } from '../../core/vault'
+import type { DisputedRecord } from '../../core/wire/rights'
 import { type Patient } from '../patient.svelte'
 import { rightsWords } from './words'
 
@@ -21,6 +23,11 @@ export interface Sender {
 }
 
 export const asPatient = (self: Patient): Sender => ({ self, persona: self.persona, hospital: self.house, proxy: null })
+
+export function disputed({ title, resource, record: { stored, mediaType } }: Entry): DisputedRecord {
+  const name = resource ? [resource.resourceType, resource.id].filter(Boolean).join('/') : mediaType
+  return { title, name, stored: stored ? { batchId: stored.batch, index: stored.index } : null }
+}
 
 /** Throws Explained if the hospital takes nothing online, or with `whenFull` if it has too much of this already. */
 export async function sendTo(

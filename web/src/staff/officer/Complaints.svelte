@@ -1,5 +1,4 @@
 <script lang="ts">
-  import Title from '../../parts/Title.svelte'
   import { words } from '../../words'
   import { ask } from '../server'
   import { type Queued, type QueuedCorrection } from './calls'
@@ -9,25 +8,24 @@
   import Pager from './Pager.svelte'
   import { told } from '../words'
 
-  const { account }: { account: string } = $props()
+  const { account, isDeletion = false }: { account: string; isDeletion?: boolean } = $props()
   const PAGE = 10
   let wanted = $state.raw({ isAnswered: false, start: 0 })
 </script>
 
-<Title text={told.nav.complaints} lead={told.complaints.lead} />
 <p class="actions">
   {#each [false, true] as isAnswered (isAnswered)}
     <button aria-pressed={wanted.isAnswered === isAnswered} onclick={() => (wanted = { isAnswered, start: 0 })}>{isAnswered ? told.complaints.answered : told.complaints.open}</button>
   {/each}
 </p>
-{#await ask<{ complaints: (Queued | QueuedCorrection)[]; total: number }>('complaints', { account, ...wanted })}
+{#await ask<{ complaints: (Queued | QueuedCorrection)[]; total: number }>('complaints', { account, isDeletion, ...wanted })}
   <p class="note" role="status">{words.working}</p>
 {:then { complaints, total }}
   <ul class="cards">
     {#each complaints as complaint (complaint)}
-      {#if 'id' in complaint}<Correction {account} correction={complaint} />{:else}<Complaint {account} {complaint} />{/if}
+      {#if 'id' in complaint}<Correction {account} {isDeletion} correction={complaint} />{:else}<Complaint {account} {complaint} />{/if}
     {:else}
-      <li>{total ? told.complaints.noMore : wanted.isAnswered ? told.complaints.noneAnswered : told.complaints.noneOpen}</li>
+      <li>{total ? told.complaints.noMore : isDeletion ? told.deletions.noneThere : wanted.isAnswered ? told.complaints.noneAnswered : told.complaints.noneOpen}</li>
     {/each}
   </ul>
   <Pager start={wanted.start} size={PAGE} {total} turn={(start) => (wanted = { ...wanted, start })} />

@@ -10,6 +10,8 @@
   import { hex } from '../../core/bytes'
   import { type Persona } from '../../core/keyring'
   import { type Ledger } from '../../ledger'
+  import Title from '../../parts/Title.svelte'
+  import { rightsWords } from '../../patient/rights/words'
   import Complaints from './Complaints.svelte'
   import Disclosures from './Disclosures.svelte'
   import Log from './Log.svelte'
@@ -21,6 +23,7 @@
 </script>
 
 {#if screen === 'complaints'}
+  <Title text={told.nav.complaints} lead={told.complaints.lead} />
   <Complaints {account} />
 {:else if screen === 'log'}
   <Log {account} />
@@ -30,4 +33,8 @@
   <Disclosures {account} />
 {:else if screen === 'review' || screen === 'deletions'}
   <Waiting {ledger} {persona} {screen} />
+  {#if screen === 'deletions'}
+    <h2>{rightsWords.deletion.title}</h2>
+    <Complaints {account} isDeletion />
+  {/if}
 {/if}

@@ -1,20 +1,22 @@
-<!-- A patient's request to correct a record, in the queue of complaints. -->
+<!-- A patient's request to correct a record, or to delete one on the FHIR server. -->
 <script lang="ts">
   import { MESSAGE_CHARACTERS_MAX } from '../../core/privacy'
   import { dueMsOf } from '../../core/rights'
   import { type CorrectionAnswer } from '../../core/wire/rights'
   import Choice from '../../parts/Choice.svelte'
   import { rightsWords } from '../../patient/rights/words'
-  import { shown } from '../../words'
+  import { shown, words } from '../../words'
   import Job from '../Job.svelte'
   import { post } from '../server'
   import { told } from '../words'
   import { type QueuedCorrection, patientOf } from './calls'
   import Due from './Due.svelte'
 
-  const { account, correction }: { account: string; correction: QueuedCorrection } = $props()
+  const { account, correction, isDeletion }: { account: string; isDeletion: boolean; correction: QueuedCorrection } =
+    $props()
   const { pid, id, answer } = $derived(correction)
   const sentences = rightsWords.officer
+  const verdicts = $derived({ ...sentences.verdicts, ...(isDeletion && { corrected: rightsWords.deletion.deleted }) })
   let verdict = $state<CorrectionAnswer['verdict']>()
   let text = $state('')
   let isSent = $state(false)
@@ -26,7 +28,11 @@
 </script>
 
 <li>
-  <h2>{sentences.requested(shown.moment(correction.timeMs))}</h2>
+  <h2>
+    {isDeletion
+      ? told.deletions.requested(words.count(1), shown.day(correction.timeMs))
+      : sentences.requested(shown.moment(correction.timeMs))}
+  </h2>
   <p class="note"><q dir="auto">{correction.text}</q></p>
   {#if correction.proxy}<p class="note warning">{sentences.byProxy(correction.proxy)}</p>{/if}
   <div class="grid">
@@ -41,13 +47,13 @@
       </dl>
       {#if !answer && !isSent}
         <Due ms={dueMsOf(correction.timeMs)} nowMs={Date.now()} />
-        <p class="soft small">{sentences.how}</p>
+        <p class="soft small">{(isDeletion ? rightsWords.deletion : sentences).how}</p>
       {/if}
     </div>
     <div>
       {#if answer}
         <p>
-          <span class="badge">{sentences.verdicts[answer.verdict]}</span>
+          <span class="badge">{verdicts[answer.verdict]}</span>
           {answer.officer}, {shown.moment(answer.timeMs)}
         </p>
         <p><q dir="auto">{answer.text}</q></p>
@@ -55,7 +61,7 @@
         <p class="note success" role="status">{told.complaints.sent}</p>
       {:else}
         <Job action={told.complaints.send} work={send}>
-          <Choice question={sentences.verdict} answers={sentences.verdicts} bind:chosen={verdict} />
+          <Choice question={sentences.verdict} answers={verdicts} bind:chosen={verdict} />
           <label class="field">
             {told.complaints.answer}
             <textarea required rows="3" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea>

@@ -8,6 +8,7 @@
   import Form from '../../parts/Form.svelte'
   import Title from '../../parts/Title.svelte'
   import Trouble from '../../parts/Trouble.svelte'
+  import { rightsWords } from '../../patient/rights/words'
   import { shown, words } from '../../words'
   import { withReaderSubjects } from '../reader-subjects'
   import Deletion from './Deletion.svelte'
@@ -48,7 +49,7 @@
   <p class="lead">{told.officer.asOf(shown.moment(duties.provenMs))} {duties.isCut ? told.officer.isCut : ''}</p>
   <Form action={words.looked.renew} tone="plain" work={find} />
   <p role="status" class={hasRecorded ? 'note success' : ''}>{hasRecorded ? told.officer.recorded : ''}</p>
-  <h2>{told.officer.urgent}</h2>
+  <h2>{screen === 'deletions' ? rightsWords.deletion.vault : told.officer.urgent}</h2>
   {#if screen === 'deletions'}
     <Deletions {duties}>
       {#snippet decision(deletion)}<Deletion {account} {deletion} decided={recorded} />{/snippet}
