@@ -178,6 +178,7 @@ def test_she_asks_for_a_deletion_blocks_a_stranger_and_takes_the_block_along(reg
         patient.press("Find this person")
         patient.sees(answer)
     patient.choose(f"{nurse} (Nurse)")
+    expect(patient.page.locator(".effects")).to_contain_text(nurse)
     patient.can_use("Block them")
     patient.press("Block them")
     blocked = patient.page.get_by_role("listitem").filter(has_text="Lift the block")

@@ -46,7 +46,7 @@ from p2pledger.custodian.service.request_rules import Senders, node_request, pat
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
-from p2pledger.custodian.service.staff_search import StaffSearch
+from p2pledger.custodian.service.staff_finder import StaffFinder
 from p2pledger.custodian.service.wallet_copies import WalletCopies
 from p2pledger.health import state_keys
 from p2pledger.health.consent import older_form
@@ -414,7 +414,7 @@ class CustodianDispatcher:
                 await self._proposals.settle(patient.did)
                 return await self._explainer.answer(request)
             case SearchStaff():
-                return await StaffSearch(self.staff).answer(request)
+                return await StaffFinder(self.staff).answer(request)
             case CheckCard():
                 cards = await self._cards.of(patient.did)
                 return CardCheckReply(any(card.consent_id == request.consent_id for card in cards))

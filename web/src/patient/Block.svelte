@@ -1,7 +1,7 @@
 <!-- Blocks a person or an organisation at the patient's hospitals. -->
 <script lang="ts">
   import { ENROLMENT_VERSION } from '../core/enrolment'
-  import { block } from '../core/readers'
+  import { BLOCK_MARK, block } from '../core/readers'
   import Choice from '../parts/Choice.svelte'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
@@ -30,7 +30,7 @@
   const reader = $derived(readers.find((one) => one.id === whom))
   const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
 
-  const draftOf = ({ view }: Patient) => ({ operations: [block(view.pid, reader!, new Uint8Array(16))] })
+  const draftOf = ({ view }: Patient) => ({ operations: [block(view.pid, reader!, new Uint8Array(16))], openings: reader!.kind === 'group' ? [[BLOCK_MARK, 'group', reader!.handle]] : [] })
 
   /** A hospital also knows its partners' staff, but the employer's own answer is the better one. */
   async function search() {

@@ -100,12 +100,14 @@
     {[
       ...new Set(asked.map((one) => (one.record.stored ? words.hospitals.erasureAsked : rightsWords.correction.sent))),
     ].join(' ')}
+    <button class="quiet" onclick={() => (asked = [])}>{words.lost.understood}</button>
   </p>
 {/if}
 
 <style>
   .pinned {
     position: sticky;
+    z-index: 3;
     bottom: 0.5rem;
     max-height: 40vh;
     overflow-y: auto;

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.service import staff_search
+from p2pledger.custodian.service import staff_finder
 from p2pledger.custodian.service.log_explanations import line_at
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.primitives.errors import Code
@@ -17,8 +17,8 @@ STAFF = "subject,role,until,display name\ndr-weber,physician,,Dr Jonas Weber\nau
 
 @pytest.mark.slow
 async def test_she_blocks_somebody_who_has_never_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(staff_search, "SEARCHES_PER_DAY", 3)
-    monkeypatch.setattr(staff_search, "DAY_MS", 2**50)
+    monkeypatch.setattr(staff_finder, "SEARCHES_PER_DAY", 3)
+    monkeypatch.setattr(staff_finder, "DAY_MS", 2**50)
     async with hospital_in(tmp_path, rules=4) as hospital:
         place, consoles = hospital.place, hospital.consoles
         anna, ben = place.enrol("anna"), place.enrol("ben")
@@ -57,4 +57,4 @@ async def test_she_blocks_somebody_who_has_never_asked(tmp_path: Path, monkeypat
     ],
 )
 def test_only_somebody_who_knows_a_name_finds_it(name: str, finding: list[str], failing: list[str]) -> None:
-    assert [one for one in finding + failing if staff_search.is_named(one, name)] == finding
+    assert [one for one in finding + failing if staff_finder.is_named(one, name)] == finding

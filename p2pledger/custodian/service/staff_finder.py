@@ -32,7 +32,7 @@ def is_named(typed: str, name: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class StaffSearch:
+class StaffFinder:
     """The handler for `SearchStaff`."""
 
     staff: Staff
