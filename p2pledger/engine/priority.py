@@ -81,12 +81,14 @@ class Priority:
 
     def any_changes(self, batches: Iterable[PooledBatch], subjects: Subjects) -> bool:
         """Tell whether any of these batches may change one of the subjects."""
+        return next(self._changing(batches, subjects), None) is not None
+
+    def _changing(self, batches: Iterable[PooledBatch], subjects: Subjects) -> Iterator[PooledBatch]:
         for pooled in batches:
             if pooled.changes is None:
                 pooled.changes = self.changed_by(pooled.transactions)
             if not subjects.isdisjoint(pooled.changes):
-                return True
-        return False
+                yield pooled
 
     def _subjects_if_ready(self, transaction: Transaction, wall_ms: int) -> Subjects | None:
         """Return the subjects of an urgent transaction that could run on the present state, or else None."""
@@ -106,7 +108,7 @@ class Priority:
             if subjects is not None:
                 changed |= self.changed_by(passed)
                 passed.clear()
-                needed = (one for one in batches if self.any_changes((one,), subjects))
+                needed = self._changing(batches, subjects)
                 if subjects.isdisjoint(changed) and all(self._subjects_of_batch(one, wall_ms) for one in needed):
                     yield transaction
                     continue

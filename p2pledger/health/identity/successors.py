@@ -3,9 +3,11 @@
 from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.state.memory import remembered_if_frequent
 from p2pledger.state.view import StateView
 
 
+@remembered_if_frequent
 def current_key(key: AccountKey, state: StateView) -> AccountKey:
     """Return the newest key of the organisation or identity that has had this key. Any other key stands for itself."""
     owner = directory.key_owner(key, state)
