@@ -1,5 +1,6 @@
 """A doctor reads through a real gateway, and the patient's browser checks the hospital's list against the ledger."""
 
+import re
 from pathlib import Path
 
 import httpx2
@@ -7,11 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from bench.gateway.hospital import Hospital, made, small_server, standing
+from p2pledger.custodian.restore_comparison import RESTORES, Restore
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS, A, enter
 from p2pledger.demo.portal import served_pages
+from p2pledger.i18n import ENGLISH
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
 from tests.browser.world import run, stage_of
@@ -60,3 +63,9 @@ def test_a_patient_proves_which_records_were_shown(visit: Visit, tmp_path: Path)
             patient.page.get_by_text("Observation (1)").wait_for(state="hidden")
             toggle.click()
             patient.can_use("does not match what your hospital fixed")
+            patient.sees("may lack records that were shown between")
+
+            june_2020_ms = 1_592_222_400_000
+            hospital._tables.put(RESTORES, Restore(1, june_2020_ms, 2, june_2020_ms + 86_400_000).row())
+            patient.page.get_by_text(ENGLISH.say("looked.details.title")).click()
+            patient.page.get_by_text(re.compile("were shown between .*15.* 2020.* and .*16.* 2020")).wait_for()

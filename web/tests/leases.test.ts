@@ -4,6 +4,7 @@ import { unhex } from '../src/core/bytes'
 import { unpack } from '../src/core/codec'
 import { shownUnder } from '../src/core/leases'
 import { checkLog } from '../src/core/log'
+import { joined, overlaps, unprovenLeases } from '../src/core/lost-periods'
 import { decodeLogHead } from '../src/core/wire/state'
 import { decodeAccessDetail } from '../src/core/wire/vault'
 
@@ -27,4 +28,14 @@ test('an answer that is missing, moved, repeated or changed is noticed', () => {
 
 test('without a close the list is only stated', () => {
   expect(shownUnder({ ...lease, lease: { head: null } }, answers).proof).toBe('stated')
+})
+
+test('a period is named for a lease that has lost answers or was never closed, but not while it runs', () => {
+  const [open, period] = [{ ...lease, lease: { head: null } }, { sinceMs: lease.timeMs, untilMs: lease.timeMs + 320_000 }]
+  expect(unprovenLeases([lease, open], answers, period.untilMs)).toEqual([])
+  expect(unprovenLeases([lease, open], answers, period.untilMs + 1)).toEqual([period])
+  expect(unprovenLeases(lines, answers.slice(1), lease.timeMs)).toEqual([period])
+  const later = { sinceMs: period.untilMs + 1, untilMs: period.untilMs + 2 }
+  expect([period, later].map((one) => overlaps(lease, one))).toEqual([true, false])
+  expect(joined([later, period, { sinceMs: 0, untilMs: lease.timeMs }])).toEqual([{ ...period, sinceMs: 0 }, later])
 })

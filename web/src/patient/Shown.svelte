@@ -5,6 +5,7 @@
   import Progress from '../parts/Progress.svelte'
   import { Task } from '../parts/task.svelte'
   import { shown, words } from '../words'
+  import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
 
   const { patient }: { patient: Patient } = $props()
@@ -26,6 +27,7 @@
     <Progress {task} />
     {#if details !== null}
       <p class="soft">{details.length ? told.unproven : told.none}</p>
+      {#key details}<Later>{#snippet children({ LostPeriods })}<LostPeriods {patient} />{/snippet}</Later>{/key}
       {#each details as one, at (at)}
         <p>
           <strong>{shown.moment(one.timeMs)}</strong> · {memberOf(patient.view.members, one.organisation)?.name} · {one.application}<br />

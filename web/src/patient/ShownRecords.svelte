@@ -36,6 +36,7 @@
     <Progress {task} />
     {#if list}
       <p class="note {TONES[list.proof]}" role="status">{told[list.proof]}</p>
+      {#if list.proof !== 'proven'}<Later>{#snippet children({ LostPeriods })}<LostPeriods {patient} {lines} />{/snippet}</Later>{/if}
       <dl>
         {#each Map.groupBy(list.records, (name) => name.split('/')[0]!) as [type, names] (type)}
           <dt>{type} ({names.length})</dt>

@@ -84,6 +84,11 @@ export const encodeEraseRequest = (fields: {
   nRecords: number
 }): Value[] => [56, fields.eraseId, fields.pid, fields.asker, fields.scopeCommit, fields.nRecords]
 
+/** `p2pledger.vault.details_wire.ListGaps` */
+export const encodeListGaps = (fields: {
+  pid: Bytes
+}): Value[] => [381, fields.pid]
+
 /** `p2pledger.vault.discovery_wire.KeepEmergencyNote` */
 export const encodeKeepEmergencyNote = (fields: {
   pid: Bytes
