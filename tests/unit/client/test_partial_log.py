@@ -7,11 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger import __version__
+from p2pledger.audit.balp import audit_bundle
+from p2pledger.audit.gaps import loss_sentences
 from p2pledger.client.export import chain_in, verify_export, verify_partial_export
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.health.access.log import decode_line
 from p2pledger.health_wire.api import GetLog
 from p2pledger.health_wire.held_lines_api import GetHeldLines, HeldLinesReply
+from p2pledger.i18n import ENGLISH
 from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.codec import encode
@@ -66,6 +69,13 @@ async def test_a_line_is_lost_only_if_no_node_can_show_it(chain, nodes, gaps):
     assert [(line.sequence, log.is_proven(line)) for line in log.lines] == [
         (number, number > max(lost, default=0)) for number in range(1, LINES + 1) if number not in lost
     ]
+
+
+async def test_an_export_as_fhir_begins_with_the_gaps(chain):
+    async with client_of(chain, [lacking(chain, 3), lacking(chain, 3)], PATIENT) as client:
+        losses = loss_sentences(await available_log(client, PID), ENGLISH)
+    (issue,) = json.loads(audit_bundle([], chain.chain, losses=losses))["entry"][0]["resource"]["issue"]
+    assert issue["code"] == "incomplete" and issue["details"]["text"].startswith("One entry from between")
 
 
 async def test_a_forged_line_is_shown_neither_in_a_gap_nor_before_it(chain):

@@ -82,5 +82,9 @@ def test_a_changed_table_is_a_failure_until_the_stored_records_are_protected(hom
     for code, is_stored in (("99999-5", False), ("8302-2", True)):
         (home.layout.labels / "own.csv").write_text(f"http://loinc.org,{code},HIV")
         assert is_outdated() == is_stored
+    (home.layout.labels / "own.csv").unlink()
+    codes = {"include": [{"system": "http://loinc.org", "concept": [{"code": "8302-2"}]}]}
+    (home.layout.labels / "HIV.own.json").write_text(json.dumps({"resourceType": "ValueSet", "compose": codes}))
+    assert is_outdated()
     run("record", "relabel", "--withhold", "--home", home.layout.root)
     assert not is_outdated()
