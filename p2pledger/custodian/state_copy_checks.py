@@ -16,7 +16,7 @@ from p2pledger.judge.sampling import differing_rows
 from p2pledger.judge.state_copy import FOLDER, LOCK
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.file_locks import FileLocks
+from p2pledger.store.file_locks import FileLocks, lock_folder
 from p2pledger.store.keys import StoreKeys
 
 _FOLLOWED_MS = 120_000
@@ -44,12 +44,18 @@ class CopyCheck:
     async def folder(self, root: Path, keys: StoreKeys) -> None:
         """Check the copy of each process that uses a home directory or a gateway's folder."""
         async with trio.open_nursery() as nursery:
-            for path in sorted((root / FOLDER).glob("*.db")):
-                nursery.start_soon(self._copy, path, keys)
+            for locks in sorted((root / FOLDER).glob(lock_folder(Path("*.db")).name)):  # A copy that fails is deleted.
+                nursery.start_soon(self._copy, locks.with_suffix(".db"), keys)
 
     async def _copy(self, path: Path, keys: StoreKeys) -> None:
         try:
             if not FileLocks(path).is_held(LOCK):  # A stopped service's copy is checked by its node at the next start.
+                return
+            if not path.exists():
+                self.health.fail(
+                    f"{path} is missing, so its service stops reading when the nodes fail",
+                    "if it is not back within a minute, look for state_copy_failed in the service's log",
+                )
                 return
             with closing(CopyFile(path, keys, "ro")) as file:
                 progress = file.progress

@@ -5,7 +5,7 @@ trust has got further, and the service has not slept through blocks. Otherwise t
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from math import inf
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -126,14 +126,15 @@ class StateCopy:
     async def follow(self) -> None:
         """Fill the copy and follow the chain until cancelled. A file that fails is replaced."""
         while True:
-            try:
-                self._path.parent.mkdir(mode=0o700, exist_ok=True)
-                async with FileLocks(self._path).hold(LOCK, wait_s=RETRY_S):
+            async with AsyncExitStack() as held:  # The lock outlasts a failure, or `doctor` would take us for stopped.
+                try:
+                    self._path.parent.mkdir(mode=0o700, exist_ok=True)
+                    await held.enter_async_context(FileLocks(self._path).hold(LOCK, wait_s=RETRY_S))
                     await self._follow_until_gap()
-            except (StoreError, LockBusy, OSError) as error:
-                _log.warning("state_copy_failed", reason=str(error))
-                self.has_tried.set()
-                await trio.sleep(REOPEN_S)
+                except (StoreError, LockBusy, OSError) as error:
+                    _log.warning("state_copy_failed", reason=str(error))
+                    self.has_tried.set()
+                    await trio.sleep(REOPEN_S)
 
     async def _follow_until_gap(self) -> None:
         """Follow the chain, and delete the file once it has a gap or is damaged."""

@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from secrets import token_bytes
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -291,6 +292,10 @@ async def test_doctor_fails_for_a_copy_that_differs_or_is_cut_off(member):
     assert "differ from the proven state" in await findings()
     await member.lose(one.port for one in member.ledger.nodes)
     assert "no node feeds" in await findings()
+    with patch.object(CopyFile, "_prepare", side_effect=StoreError("the disk is full")):
+        member.path.unlink()
+        await trio.sleep(2.5 * REOPEN_S)
+        assert "is missing, so its service stops reading" in await findings()
 
 
 @at_a_member
