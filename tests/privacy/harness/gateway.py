@@ -16,6 +16,7 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.disclosure.journal import contradictions
+from p2pledger.gateway.disclosure.journal.store import count_entries
 from p2pledger.gateway.disclosure.leases.chains import DETAILS
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
@@ -98,11 +99,11 @@ def staff_keys(folder: Path, custodian: Custodian, subject: str) -> Persona:
     return StaffKeys(load_seed(folder / "staff.secret"), custodian.organisation).of(addresses.ISSUER, subject)
 
 
-def contradicted(folder: Path, custodian: Custodian) -> set[bytes]:
-    """Return the accesses that a gateway has listed for the privacy officer."""
+def journal_of(folder: Path, custodian: Custodian) -> tuple[int, set[bytes]]:
+    """Return how many accesses a gateway has yet to send, and those that it has listed for the privacy officer."""
     keys = StaffKeys(load_seed(folder / "staff.secret"), custodian.organisation).store_keys()
-    found = contradictions.load_all(Store(Location(folder / "gateway.db", journal="wal"), keys))
-    return {stem_of(one.access_id) for one in found}
+    store = Store(Location(folder / "gateway.db", journal="wal"), keys)
+    return count_entries(store), {stem_of(one.access_id) for one in contradictions.load_all(store)}
 
 
 def hospital_gateway(

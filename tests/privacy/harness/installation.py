@@ -33,6 +33,8 @@ from tests.vendors.mocks import MOCKS
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
 _ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", "Media", "MedicationRequest", "Group"}
 _LONG_AGO = "2024-06-01T00:00:00Z"
+_NEW_NONCE_S = 25.0
+"""A journalled access whose nonce was taken is signed again after 20 seconds."""
 _RECOVERY_S = 8.0
 """Enough for every client to have connected again, and for the journal to have been sent."""
 
@@ -151,10 +153,12 @@ class Installation:
             case _:
                 assert_never(change)
 
-    def contradicted(self) -> set[bytes]:
-        """Return the accesses that any of our gateways has listed for review."""
-        ours = (one.parent for one in self._folder.glob("gateway-*/gateway.db") if THEIRS not in one.parent.name)
-        return {access for folder in ours for access in gateway.contradicted(folder, self.custodians[OURS])}
+    async def settle_journals(self) -> set[bytes]:
+        """Give our gateways the time to send their journals. Return the accesses that they have listed for review."""
+        ours = [one.parent for one in self._folder.glob("gateway-*/gateway.db") if THEIRS not in one.parent.name]
+        if any(gateway.journal_of(one, self.custodians[OURS])[0] for one in ours):
+            await _wait(_NEW_NONCE_S)
+        return {access for one in ours for access in gateway.journal_of(one, self.custodians[OURS])[1]}
 
     def keys_of(self, subject: str) -> Persona:
         """Return the keys of the carer, or of a member of our staff."""

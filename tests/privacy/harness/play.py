@@ -64,6 +64,8 @@ def play(case: steps.Case, without: Collection[str] = (), every: Sequence[Record
 def _without(step: steps.Step, names: Collection[str]) -> steps.Step:
     if isinstance(step, steps.Store):
         return steps.Store(tuple(one for one in step.records if one.name not in names))
+    if names and isinstance(step, steps.Ask) and isinstance(step.query, Message):
+        return steps.Wait(0)  # It is neither compared nor kept.
     return step
 
 
@@ -96,13 +98,13 @@ class _Player:
         installation, transcript = self._installation, self._transcript
         await self._change(steps.Fail(None))
         await trio.sleep(_DELIVERY_S)
+        transcript.contradicted = await installation.settle_journals()
         await installation.custodians[OURS].service.summaries.anchor()
         readers = {did: name for name, did in installation.custodians[OURS].staff_ids().items()}
         readers |= {installation.keys_of(CARER).did: CARER} if installation.state.carers else {}
         transcript.details, transcript.lines, transcript.notifications = {}, {}, installation.notifications
-        transcript.contradicted = installation.contradicted()
         written = {one.query.record.chart for one in transcript.exchanges if isinstance(one.query, Message)}
-        admitted = [Chart(one, OURS, one) for one in sorted(written) if not installation.state.chart(one)]
+        admitted = [Chart(one, OURS, one) for one in sorted(written - {None}) if not installation.state.chart(one)]
         for chart in (*installation.state.charts, *admitted):
             custodian = installation.custodians[chart.site]
             pid = custodian.pid(chart.id)

@@ -102,6 +102,9 @@ class UpstreamServer:
     def _write_or_fail(self, sent: Resource, match: str | None) -> Response:
         if self._mishap == "sends a sign-in page":
             return Response(200, b"<html>Sign in</html>")
+        if self._mishap in ("only queues", "reports an error with 200"):
+            severity, status = ("information", 202) if self._mishap == "only queues" else ("error", 200)
+            return Response.of({"resourceType": "OperationOutcome", "issue": [{"severity": severity}]}, status)
         if self._mishap == "refuses the last entry" and "entry" in sent:
             reply = json.loads(self._write(sent | {"entry": sent["entry"][:-1]}, match).body)
             return Response.of(reply | {"entry": [*reply["entry"], {"response": {"status": "422"}}]})

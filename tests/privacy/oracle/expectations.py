@@ -362,10 +362,14 @@ def _values(record: Record, name: str, value: str) -> Iterable[str | None]:
     match name:
         case "_id":
             return [value] * (record.id in value.split(","))
+        case "patient":
+            return [value] * (record.chart in value.split(","))
+        case "family" | "patient.family":
+            return [value]
         case "date":
             return [value] * ((record.last_day or record.day or "") >= value.removeprefix("ge"))
         case "encounter" | "target":
             return [one.target for one in record.links if one.element == name and one.by != "number"]
         case "code":
             return [record.code] * (record.label is None or record.labelled_by in ("security", "contained"))
-    return {"identifier": [record.number], "category": [record.category], "family": [value]}[name]
+    return {"identifier": [record.number], "category": [record.category]}[name]

@@ -48,7 +48,7 @@ class Search:
     type: str
     patient: str | None
     filters: Parameters = ()
-    """Of `_id`, `identifier`, `encounter`, `target`, `code`, `category`, `date` (`geYEAR`) and `family`."""
+    """Of `_id`, `identifier`, `encounter`, `target`, `code`, `category`, `date` (`geYEAR`), `patient` and names."""
     include: str | None = None
     """The element whose targets are included, or `*`."""
     revinclude: tuple[str, str] | None = None
@@ -185,7 +185,15 @@ class Transaction:
     writes: tuple[Create | Update, ...]
 
 
-Mishap = Literal["refuses", "fails", "fails after storing", "sends a sign-in page", "refuses the last entry"]
+Mishap = Literal[
+    "refuses",
+    "fails",
+    "fails after storing",
+    "sends a sign-in page",
+    "refuses the last entry",
+    "only queues",
+    "reports an error with 200",
+]
 
 
 @dataclass(frozen=True, slots=True)

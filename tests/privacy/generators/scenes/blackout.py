@@ -3,13 +3,31 @@
 from dataclasses import replace
 from random import Random
 
-from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
+from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
+from tests.privacy.oracle.consents import Consent, Merge
 from tests.privacy.oracle.queries import Create, Export, Ledger, Read, Search, Summary
 from tests.privacy.oracle.readers import Caller, Employee
 from tests.privacy.oracle.state import Policy
-from tests.privacy.oracle.steps import Adopt, Depart, Employ, Fail, Restart, Stop, Suspend, UseUpQuota, Wait
+from tests.privacy.oracle.steps import (
+    Adopt,
+    Ask,
+    Depart,
+    Employ,
+    Fail,
+    Grant,
+    Interrupted,
+    Join,
+    Restart,
+    Stop,
+    Suspend,
+    UseUpQuota,
+    Wait,
+)
 
-_REFUSING, _OTHERS = ["ann", *(f"bed-{one}" for one in "abcdefg")], ["bob", "eva", "fay", "gus", "ida"]
+_REFUSING, _OTHERS = (
+    ["ann", *(f"bed-{one}" for one in "abcdefg")],
+    ["bob", "eva", "fay", "gus", "ida", "jan", "kim", "twin"],
+)
 _FAILURES = (Fail("custodian"), Fail("custodian", ("quorum",)), Fail("all nodes"), Fail("quorum", ("database",)))
 _FAILURES += (Fail("custodian", ("all nodes",)), Fail("gateway's nodes"), Fail("node", ("quorum",)))
 _GLASS, _HOUR_S = replace(DOCTOR, purpose="BTG"), 3600
@@ -22,6 +40,7 @@ def generate(random: Random, seed: int) -> Stage:
         stage.admit(chart)
     _refusals(stage, _FAILURES[seed % len(_FAILURES)])
     _expiry(stage)
+    (_overtaken, _newcomers)[seed % 2](stage)
     for scene in (_signed_elsewhere, _fed_by_others, _staff) if seed % 2 == 0 else (_asleep, _unable_to_log, _quota):
         scene(stage)
     (_days_without_nodes, _policy, _hours_without_names, _day_without_quorum)[seed % 4](stage)
@@ -57,8 +76,33 @@ def _expiry(stage: Stage) -> None:
     stage.do(Fail(None))
 
 
+def _overtaken(stage: Stage) -> None:
+    """A block arrives during a search, and then the quorum fails. Another block and a suspension beat the journal."""
+    block = Grant(Consent(next(stage.numbers), "jan", "block", DOCTOR.subject, ()))
+    stage.ask(PROGRAM, _results("bob"))
+    stage.ask(DOCTOR, *[_results("jan")] * stage.random.randrange(2))
+    stage.do(A_SECOND)
+    stage.script.steps.append(Interrupted(Ask(DOCTOR, _results("jan")), block, Fail("quorum"), "DiagnosticReport"))
+    stage.do(Fail(None), Fail("quorum"), A_SECOND)
+    stage.ask(DOCTOR, _results("kim"))
+    stage.ask(PROGRAM, _results("twin"))
+    stage.grant("kim", "block", DOCTOR.subject, ())
+    stage.do(Suspend(PROGRAM.subject), Fail(None), Wait(700))
+
+
+def _newcomers(stage: Stage) -> None:
+    """Without a quorum, a reader and a merge are new, and people break the glass who may not."""
+    stage.grant("twin", "objection", purposes=("TREAT",))
+    stage.do(A_SECOND, Fail("quorum"), Join(Merge(next(stage.numbers), "kim", "twin", "links")), A_SECOND)
+    for caller in (Caller("dr-klein"), Caller("dr-away"), _GLASS):
+        stage.ask(caller, _results("kim"), _results("jan"))
+    for flaw in ({"subject": "dr-klein"}, {"gives_reason": False}, {"has_second_factor": False}, {"patient": "ann"}):
+        stage.ask(replace(_GLASS, **flaw), Summary("bob"))
+    stage.do(Fail(None))
+
+
 def _signed_elsewhere(stage: Stage) -> None:
-    """Two patients block the doctor while the hospital is cut off. The first read is the one that notices that."""
+    """Two patients block the doctor while the hospital is cut off."""
     stage.do(Fail("all nodes"), A_SECOND)
     for chart in ("fay", "gus"):
         stage.grant(chart, "block", DOCTOR.subject, ())

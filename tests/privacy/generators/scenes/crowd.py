@@ -45,7 +45,7 @@ def generate(random: Random, seed: int) -> Stage:
 def _fill(stage: Stage, names: list[str]) -> None:
     for chart in names:
         stage.admit(chart)
-    for chart in ("eva", "ida"):
+    for chart in ("eva", "ida", "bob"):
         result = stage.all("Observation", chart)[0]
         stage.add("DiagnosticReport", chart, "ETH", Link("result", result.name))
     for result in stage.all("Observation", "ann"):
@@ -62,9 +62,13 @@ def _lists(stage: Stage) -> list[Search]:
         _RESULTS,
         replace(_STAYS, shape=_COUNT),
         replace(_STAYS, shape=(("_count", "4"), ("_sort", "-date"))),
+        replace(_STAYS, shape=(("_sort", "patient.family"), ("_include", "Encounter:patient"))),
+        replace(_STAYS, filters=(("patient.family", "Example"),), shape=_COUNT * stage.random.randrange(2)),
+        replace(_RESULTS, filters=(("patient", "ann,bed-a,jan,twin,fay"),)),
         replace(_STAYS, revinclude=("Observation", "encounter")),
         replace(_STAYS, join=Join("Observation", "encounter", "Observation", True, recent)),
         replace(_RESULTS, join=Join("Observation", "encounter", "Encounter", False, recent)),
+        replace(_RESULTS, join=Join("DiagnosticReport", "result", "DiagnosticReport", True, recent)),
         replace(_NAMED, shape=(("_count", "2"),), all_pages=False),
         *(Search("Appointment", one) for one in (None, "ann")),
         *(Search("Provenance", None, (("target", one.name),)) for one in stage.all("Observation", "ann")),

@@ -29,7 +29,7 @@ def generate(random: Random, seed: int) -> Stage:
         stage.ask(writer, *(_enveloped(stage, one) for one in sent), Search("Observation", chart))
     sound = [one for one in table["ann"] if not one.flaw]
     for writer in _limited_writers():
-        stage.ask(writer, *random.sample(sound, 6), messages["ann"].recategorised())
+        stage.ask(writer, *random.sample(sound, 2), *messages["ann"].of_each_action())
     for mishap in get_args(Mishap):
         for message in (sound[0], messages["ann"].correction()):
             stage.ask(random.choice([DOCTOR, PROGRAM]), replace(message, mishap=mishap))
@@ -49,7 +49,8 @@ def _limited_writers() -> Iterator[Caller]:
     yield replace(DOCTOR, patient="eva")
     for writer, context in ((DOCTOR, "user"), (PROGRAM, "system")):
         yield from (replace(writer, scopes=(Scope(context, actions=one),)) for one in ("crs", "rus"))
-    yield replace(PROGRAM, scopes=(Scope("system", "Observation", "cu", "laboratory"),))
+        yield replace(writer, scopes=(Scope(context, actions="rs"), Scope(context, "Observation", "cud", "laboratory")))
+    yield replace(PROGRAM, scopes=(Scope("system", actions="cu"),))
 
 
 def _enveloped(stage: Stage, message: Message) -> Message:
@@ -67,6 +68,10 @@ def _admission(stage: Stage) -> Message:
 
 def _numbered(record: Record) -> str:
     return f"identifier={CHART_NUMBERS if record.type == 'Patient' else NUMBERS}|{record.number}"
+
+
+def _focus(target: str) -> str:
+    return json.dumps({"focus": [{"reference": target}]})
 
 
 def _put(old: Record, edits: dict | None = None, sent: Record | None = None, **more: object) -> Message:
@@ -99,12 +104,15 @@ class _Messages:
         self._reason = add("Condition", chart, "PSY", labelled_by="code")
         self._stay = add("Encounter", chart, None, Link("reasonReference", self._reason.name), is_stay=True)
         self._plain = add("Observation", chart, None, Link("encounter", self._stay.name), category="vital-signs")
-        self._free, self._labelled = add("Observation", chart), add("Observation", chart, "PSY")
+        self._free, self._labelled = add("Observation", chart, category="laboratory"), add("Observation", chart, "PSY")
         self._coded = add("Observation", chart, "HIV", labelled_by="code")
         self._heir = add("Observation", chart, None, Link("focus", self._reason.name))
         self._file = add("Binary", chart)
         add("DocumentReference", chart, "PSY", Link("file", self._file.name))
-        self._new, self._letter = stage.new("Observation", chart), stage.new("DocumentReference", chart)
+        self._place, self._secret = (add("Location", chart, one, chart=None) for one in (None, "PSY"))
+        self._drug = add("Medication", chart, "HIV", chart=None, labelled_by="product")
+        self._new = replace(stage.new("Observation", chart), category="vital-signs")
+        self._letter = stage.new("DocumentReference", chart)
 
     def all(self) -> Iterator[Message]:
         yield from self._creates()
@@ -112,14 +120,20 @@ class _Messages:
         yield from self._flawed()
         for old in (self._plain, self._labelled, self._patient):
             yield from _repeats(old)
+        by_range = f"date=ge2020&{_numbered(self._labelled)}"
+        yield replace(next(_repeats(self._labelled)), headers=(("if-none-exist", by_range),))
         yield _delete(self._free)
         yield from (_delete(one, "a deletion that exposes others") for one in (self._labelled, self._heir))
 
     def correction(self) -> Message:
         return _put(self._plain)
 
-    def recategorised(self) -> Message:
-        return _put(self._plain, sent=replace(self._plain, category="laboratory"))
+    def of_each_action(self) -> Iterator[Message]:
+        """Yield writes that a scope for laboratory results does not cover, before or after the change."""
+        yield from (self._post(), _patch(self._plain), _delete(self._plain), *_repeats(self._plain))
+        yield _put(self._plain, sent=replace(self._plain, category="laboratory"))
+        yield _put(self._free, sent=replace(self._free, category="vital-signs"))
+        yield _put(self._place)
 
     def needing_lookups(self) -> Iterator[Message]:
         yield from _repeats(self._plain)
@@ -136,6 +150,7 @@ class _Messages:
         yield self._post(edits=json.dumps({"id": hidden.id}))
         yield from (self._post(Link("focus", hidden.name, by)) for by in ("id", "number", "url", "version"))
         yield self._post(Link("extension", hidden.name))
+        yield self._post(edits=_focus(f"Observation?{_numbered(hidden)}"), touches=(hidden.name,), keeps=(hidden.name,))
         yield self._post(headers=(("if-none-exist", condition),), times=2, touches=(self._free.name,))
         yield replace(self._post(touches=(self._free.name,)), method="PUT", target=f"Observation?{condition}")
         letter = replace(self._letter, links=(Link("file", self._file.name),))
@@ -166,6 +181,12 @@ class _Messages:
         yield _put(plain, {"meta": {"tag": [{"code": "SUBSETTED"}]}}, flaw="only a part of the record")
         yield _put(self._patient, {"link": [{"type": "replaces", "other": other}]}, flaw="a merge of its own")
         yield self._post(edits='{"subject": {"reference": "Patient/nobody"}}', flaw="an unknown patient")
+        for target in ("urn:uuid:none", "Observation/none", f"Observation?identifier={NUMBERS}|none"):
+            yield self._post(edits=_focus(target), flaw="a reference to nothing")
+        elsewhere = f"{_numbered(self._new)}&patient=eva"
+        yield self._post(headers=(("if-none-exist", elsewhere),), flaw="a condition for another chart")
+        yield _put(self._secret, {"meta": {"versionId": "1"}}, flaw="a labelled place")
+        yield _put(self._drug, {"code": {"text": "aspirin"}}, flaw="a medicine that loses its label")
         inner = {"contained": [{"resourceType": "Observation", "id": "inner", "subject": other}]}
         yield self._post(edits=json.dumps(inner), flaw="two patients")
         yield self._post(headers=(("if-none-exist", f"identifier={NUMBERS}|other"),), flaw="an unmet condition")

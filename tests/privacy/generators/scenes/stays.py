@@ -7,7 +7,7 @@ from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGR
 from tests.privacy.oracle import queries, steps
 from tests.privacy.oracle.consents import Selection
 from tests.privacy.oracle.queries import Create, Search, Update
-from tests.privacy.oracle.readers import patient_herself
+from tests.privacy.oracle.readers import Scope, patient_herself
 from tests.privacy.oracle.records import Link, Record
 
 _OF_A_VISIT = ("Observation", "Flag", "ServiceRequest", "MedicationRequest", "DocumentReference", "Claim", "CarePlan")
@@ -55,12 +55,21 @@ def _correct(stage: Stage) -> None:
     """Write to the vault, where messages cannot be undone as in `feed.py`. The nurse must see no more afterwards."""
     (ordinary, sensitive), search = stage.all("Observation", "bob"), Search("Observation", "bob")
     stage.ask(DOCTOR, search, *(Update(ordinary, flaw=one) for one in ("other patient", None, "old version")))
-    stage.ask(NURSE, search, Update(sensitive), Update(ordinary, new_links=(Link("focus", sensitive.name),)))
+    stage.ask(
+        NURSE,
+        search,
+        Update(sensitive),
+        Update(sensitive, how="json patch"),
+        Update(ordinary, new_links=(Link("focus", sensitive.name),)),
+    )
     for by in ("id", "number"):
         new = stage.new("Observation", "bob", None, Link("focus", sensitive.name, by))
         stage.ask(NURSE, Create(new, in_transaction=stage.random.random() < 0.5))
     stage.ask(replace(DOCTOR, patient="ann"), Create(stage.new("Observation", "bob")))
-    stage.ask(patient_herself("bob"), Update(ordinary))
+    stage.ask(patient_herself("bob"), Update(ordinary), Create(stage.new("Observation", "ann")))
+    limited = replace(DOCTOR, scopes=(Scope("user", actions="rs"), Scope("user", "Observation", "cu", "survey")))
+    stage.ask(limited, search, Update(ordinary), Create(stage.new("Observation", "bob")))
+    stage.ask(DOCTOR, Create(replace(stage.new("Observation", "bob"), chart=None, members=("ann", "bob"))))
     stage.ask(DOCTOR, queries.Transaction(tuple(Create(stage.new("Observation", one)) for one in ("ann", "bob"))))
     for writer, how in ((DOCTOR, "put by etag"), (PROGRAM, stage.random.choice(["put", "put without version"]))):
         stage.ask(writer, Update(sensitive, how=how, flaw="no label"))

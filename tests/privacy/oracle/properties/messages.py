@@ -69,7 +69,8 @@ def _content(judge: Judge, exchange: Exchange) -> Iterator[str]:
         kept = *message.keeps, *(message.source_keeps if oracle.is_source(caller) else unseen)
         if not all(one in stored for one in kept):
             yield "protection lost"
-        if any(effect.resource.get(name) != value for name, value in effect.sent.items() if name not in ("id", "meta")):
+        literal = {name: one for name, one in effect.sent.items() if name not in ("id", "meta") and "?" not in str(one)}
+        if effect.resource | literal != effect.resource:
             yield "not stored as sent"
         if caller.is_patient and "PATRPT" not in stored:
             yield "a patient's record looks like the hospital's"
@@ -78,6 +79,8 @@ def _content(judge: Judge, exchange: Exchange) -> Iterator[str]:
 def _log(judge: Judge, exchange: Exchange) -> Iterator[str]:
     message, changed = exchange.query, {one.name for one in exchange.effects}
     for record, action in ((message.record, message.action), *[(message.beside, "c")] * bool(message.beside)):
+        if record.chart is None:
+            continue
         details = [one for one in details_of(judge, exchange, record.chart) if one.action in _ACTIONS.values()]
         own = [x for x in details if x.records[0].partition("/_history")[0] in (record.name, record.type)]
         results = {one.result for one in own if one.action == _ACTIONS[action]}

@@ -29,7 +29,7 @@ def _pages(judge: Judge, exchange: Exchange) -> Iterator[str]:
     names, first, current = exchange.matched, exchange.origin, exchange.state.current
     if len({*names}) < len(names):
         yield "a match is listed twice"
-    if order := dict(exchange.query.shape).get("_sort"):
+    if (order := dict(exchange.query.shape).get("_sort")) in ("date", "-date"):
         days = [current[x].day for x in names if x in current and current[x].day and not current[x].last_day]
         if days != sorted(days, reverse=order == "-date"):
             yield "matches out of order"
