@@ -1,124 +1,40 @@
-"""Parse a JSON Patch (RFC 6902) or a FHIRPath Patch, and apply it. What the result may be is the writer's business."""
+"""Apply a client's patch in the gateway, and refuse with status 400 what `fhir.patching` cannot apply."""
 
-from base64 import b64decode
-from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
-import jsonpatch
-import jsonpointer
-
-from p2pledger.gateway.formats import exact_json, fhirpath_patch
-from p2pledger.gateway.formats.fhirpath import BadPath
-from p2pledger.gateway.formats.media_types import JSON_PATCH, bare
-from p2pledger.gateway.formats.patch_work import PatchWork, TooMuchWork
-from p2pledger.gateway.formats.validation import flaws
+from p2pledger.fhir.patching import patches
+from p2pledger.fhir.patching.patches import OPERATIONS_MAX, BadPatch, RecordPatch
 from p2pledger.http.errors import Fault, RequestError
 
-OPERATIONS_MAX = 1_000
-_COPIED_BYTES_MAX = 16 * 1024 * 1024
-"""How much a JSON Patch may copy. Each `copy` can double a resource."""
-_MALFORMED = Fault(
-    400,
-    "invalid",
-    f"The body must be a JSON Patch, or a FHIRPath Patch in a Parameters resource, of up to {OPERATIONS_MAX:,} "
-    "operations.",
-)
+__all__ = ["OPERATIONS_MAX", "Patch", "require_no_new_flaws"]
 
 
-@dataclass(frozen=True, slots=True)
-class Patch:
-    """The operations of a patch of either kind."""
-
-    operations: list[Any]
-    is_json_patch: bool
+class Patch(RecordPatch):
+    """A patch that comes from a request."""
 
     @staticmethod
     def parse(data: bytes) -> "Patch":
-        """Parse a patch. In a Bundle, a JSON Patch comes inside a Binary. Raises RequestError."""
-        try:
-            found = exact_json.load(data)
-            kind = found.get("resourceType") if isinstance(found, dict) else None
-            if kind == "Binary" and bare(str(found.get("contentType"))) == JSON_PATCH:
-                found = exact_json.load(b64decode(found.get("data"), validate=True))
-        except (ValueError, TypeError) as error:
-            raise RequestError(_MALFORMED) from error
-        operations = found.get("parameter", []) if kind == "Parameters" else found
-        if not isinstance(operations, list) or len(operations) > OPERATIONS_MAX:
-            raise RequestError(_MALFORMED)
-        if kind == "Parameters" and not operations and any(flaws(found)):  # The operations may be misspelt.
-            raise RequestError(_MALFORMED)
-        return Patch(operations, is_json_patch=kind != "Parameters")
-
-    @property
-    def reads_values(self) -> bool:
-        """Whether the patch compares or copies what the record says, and so could be used to read it."""
-        if self.is_json_patch:
-            return any(isinstance(one, dict) and one.get("op") in ("test", "copy", "move") for one in self.operations)
-        parts = (
-            x
-            for one in self.operations
-            if isinstance(one, dict) and isinstance(one.get("part"), list)
-            for x in one["part"]
-        )
-        paths = (one for one in parts if isinstance(one, dict) and one.get("name") == "path")
-        return any(isinstance(text, str) and "where" in text for one in paths for text in one.values())
+        """Parse a patch. Raises RequestError."""
+        with _refusing():
+            found = RecordPatch.parse(data)
+        return Patch(found.operations, found.is_json_patch)
 
     def applied_to(self, data: bytes, checkpoint: Callable[[], None] = lambda: None) -> bytes:
-        """Return a resource after all operations. Raises RequestError, which never quotes the resource.
-
-        `checkpoint` is called before each operation, and may raise to stop the work.
-        """
-        resource, copied = exact_json.load(data), 0
-        kind, work = resource["resourceType"], PatchWork(len(data))
-        for number, operation in enumerate(self.operations, start=1):
-            checkpoint()
-            try:
-                if self.is_json_patch:
-                    copied += _copied_size(resource, operation)
-                    if copied > _COPIED_BYTES_MAX:
-                        raise _failure(number, "the patch copies too much")
-                    resource = jsonpatch.JsonPatch([operation]).apply(resource, in_place=True)
-                else:
-                    fhirpath_patch.apply(resource, operation, work)
-            except BadPath as error:
-                raise _failure(number, str(error)) from error
-            except TooMuchWork as error:
-                raise _failure(number, "the patch searches long lists too often; split it, or send a PUT") from error
-            except jsonpatch.JsonPatchTestFailed as error:
-                raise _failure(number, "its test has failed") from error
-            except _JSON_PATCH_ERRORS as error:
-                raise _failure(number, "it is malformed, or its path does not exist") from error
-            if not isinstance(resource, dict) or resource.get("resourceType") != kind:
-                raise _failure(number, "the type of a resource cannot change")
-        try:
-            return exact_json.dump(resource)
-        except ValueError as error:
-            raise RequestError(_MALFORMED) from error
+        """Return a resource after all operations. Raises RequestError."""
+        with _refusing():
+            return super().applied_to(data, checkpoint)
 
 
 def require_no_new_flaws(before: bytes, after: bytes) -> None:
-    """Refuse the result of a patch unless it is valid R4, apart from the flaws that the record had already.
-
-    A server refuses such a patch, but silently drops the element from the update that the gateway makes of it.
-    """
-    found = Counter(flaws(exact_json.load(after)))
-    if found and (new := found - Counter(flaws(exact_json.load(before)))):
-        raise RequestError(Fault(400, "invalid", f"The patched record would not be valid R4: {next(iter(new))}."))
+    """Raise RequestError if a patch has made a record invalid."""
+    with _refusing():
+        patches.require_no_new_flaws(before, after)
 
 
-_JSON_PATCH_ERRORS = (
-    *(jsonpatch.JsonPatchException, jsonpointer.JsonPointerException),
-    *(AttributeError, TypeError, ValueError, LookupError, RecursionError),
-)
-
-
-def _copied_size(resource: Any, operation: Any) -> int:
-    if not isinstance(operation, dict) or operation.get("op") != "copy":
-        return 0
-    return len(exact_json.dump(jsonpointer.resolve_pointer(resource, operation["from"])))
-
-
-def _failure(number: int, reason: str) -> RequestError:
-    return RequestError(Fault(400, "invalid", f"Operation {number} of the patch cannot be applied: {reason}."))
+@contextmanager
+def _refusing() -> Iterator[None]:
+    try:
+        yield
+    except BadPatch as error:
+        raise RequestError(Fault(400, "invalid", str(error))) from error

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from p2pledger.demo.r4_server import sample
-from p2pledger.gateway.formats import exact_json, fhir_xml
+from p2pledger.fhir.patching import exact_json
+from p2pledger.gateway.formats import fhir_xml
 from p2pledger.gateway.formats.fhir_xml import NotConvertible, to_json, to_xml, unconvertible_entry
 from p2pledger.gateway.formats.media_types import negotiate
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from starlette.requests import Request
 
 from p2pledger.fhir.file_contents import without_content
+from p2pledger.fhir.patching import exact_json
 from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.api.responses.reply import HttpReply, with_unknown_label
 from p2pledger.gateway.api.responses.resources import conditional_reply
@@ -20,7 +21,6 @@ from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.files.content import IN_MEMORY_MAX
 from p2pledger.gateway.files.large_json import TextWithFiles, new_token
 from p2pledger.gateway.files.uploader import without_uploader
-from p2pledger.gateway.formats import exact_json
 from p2pledger.gateway.formats.media_types import is_xml, negotiate
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.documents import Submission

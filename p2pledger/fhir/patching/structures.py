@@ -74,5 +74,5 @@ def choice_name(stem: str, type_name: str) -> str:
 
 @cache
 def _table() -> Mapping[str, tuple[str, str]]:
-    lines = (files("p2pledger.gateway.formats") / "structures.tsv").read_text("utf-8").splitlines()[1:]
+    lines = (files("p2pledger.fhir.patching") / "structures.tsv").read_text("utf-8").splitlines()[1:]
     return {name: (base, children) for name, base, children in (line.split("\t") for line in lines)}

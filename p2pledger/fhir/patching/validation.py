@@ -5,12 +5,13 @@ Invariants and profiles are left to the upstream server.
 
 import re
 from collections.abc import Iterator
-from datetime import date
 from itertools import zip_longest
 from typing import Any
 
-from p2pledger.gateway.formats.exact_json import DEPTH_MAX, Number
-from p2pledger.gateway.formats.structures import RESOURCE, Element, elements_of, is_resource_type
+from p2pledger.fhir.dates import instants
+from p2pledger.fhir.patching.exact_json import DEPTH_MAX, Number
+from p2pledger.fhir.patching.structures import RESOURCE, Element, elements_of, is_resource_type
+from p2pledger.primitives.errors import InvalidInput
 
 _TIME = r"([01]\d|2[0-3]):[0-5]\d:([0-5]\d|60)(\.\d+)?"
 _INSTANT = rf"\d{{4}}-\d\d-\d\dT{_TIME}(Z|[+-](0\d|1[0-4]):[0-5]\d)"
@@ -79,7 +80,7 @@ def _is_valid(value: object, element: Element) -> bool:
 
 def _is_a_day(text: str) -> bool:
     try:
-        date.fromisoformat(text)
-    except ValueError:
+        instants(text, "date")
+    except InvalidInput:
         return False
     return True

@@ -14,9 +14,9 @@ from functools import partial
 from itertools import islice
 from typing import Any, TypeAlias
 
-from p2pledger.gateway.formats.exact_json import Number
-from p2pledger.gateway.formats.patch_work import PatchWork
-from p2pledger.gateway.formats.structures import RESOURCE, Element, alternatives_of, is_resource_type
+from p2pledger.fhir.patching.exact_json import Number
+from p2pledger.fhir.patching.patch_work import PatchWork
+from p2pledger.fhir.patching.structures import RESOURCE, Element, alternatives_of, is_resource_type
 
 LENGTH_MAX = 1_000
 _NESTING_MAX = 8

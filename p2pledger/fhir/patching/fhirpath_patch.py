@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
-from p2pledger.gateway.formats.exact_json import DEPTH_MAX, Number
-from p2pledger.gateway.formats.fhirpath import BadPath, Node, Path, pairs_in
-from p2pledger.gateway.formats.patch_work import PatchWork
-from p2pledger.gateway.formats.structures import RESOURCE, Element, choice_name
+from p2pledger.fhir.patching.exact_json import DEPTH_MAX, Number
+from p2pledger.fhir.patching.fhirpath import BadPath, Node, Path, pairs_in
+from p2pledger.fhir.patching.patch_work import PatchWork
+from p2pledger.fhir.patching.structures import RESOURCE, Element, choice_name
 
 _Pair: TypeAlias = tuple[Any, Any]
 """A value, and for a primitive the object with its id and extensions."""
