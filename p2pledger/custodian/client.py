@@ -43,6 +43,7 @@ from p2pledger.vault.custodian_wire import (
     Enrol,
     EnrolledReply,
     FindIdentifier,
+    FindNumbered,
     FindPerson,
     FindSharedIds,
     FindStaff,
@@ -64,6 +65,7 @@ from p2pledger.vault.custodian_wire import (
     NameHandles,
     NodeReply,
     OpenSummary,
+    PatchRecord,
     PersonReply,
     PreparedReply,
     PrepareOpening,
@@ -469,6 +471,15 @@ class CustodianClient:
         """Ingest a declared source's record as the next version of the one with its id (`CorrectRecord`)."""
         question = CorrectRecord(data, (patient[0], Bytes16(patient[1])), version)
         return (await self.links.ask(self.address, question, TakenReply)).records[0]
+
+    async def patch(self, request: PatchRecord) -> TakenRecord:
+        """Have a declared source's patch applied to a record."""
+        return (await self.links.ask(self.address, request, TakenReply)).records[0]
+
+    async def find_numbered(self, pid: bytes, resource_type: str, identifiers: Sequence[str]) -> Sequence[TakenRecord]:
+        """Return up to two of a patient's records that have these identifiers (`FindNumbered`)."""
+        question = FindNumbered(Bytes16(pid), resource_type, tuple(identifiers))
+        return (await self.links.ask(self.address, question, TakenReply)).records
 
     async def enrolled(self, subject: str) -> EnrolledReply:
         """Look up an enrolled member of staff. Raises Rejected: E_NOT_FOUND, or E_ROLE if not on the staff list."""

@@ -12,8 +12,13 @@ from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.primitives.crypto import sha256
 
-_TARGET_TYPES = frozenset({"Medication", "Device", "Observation", "Binary"})
-"""The types that a summary looks up, and files."""
+SERVED_TYPES = frozenset({"Medication", "Device", "Observation", "Binary"})
+"""The types that a summary looks up, and files. Readers are told of no other links."""
+_TARGET_TYPES = SERVED_TYPES.union(
+    ("Encounter", "EpisodeOfCare", "Location", "Condition", "Procedure", "Appointment", "ServiceRequest", "Specimen"),
+    ("ImagingStudy", "Media", "DocumentReference", "Composition"),
+)
+"""The custodian follows the others to label a stay, and to hide what belongs to a visit."""
 _LINKS_MAX, _ADDRESS_MAX = 200, 128
 """These keep a manifest small."""
 

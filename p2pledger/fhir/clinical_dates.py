@@ -8,6 +8,7 @@ its start, or its end if it has no start. Birth dates are never used, because th
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from p2pledger.fhir.correction_tags import former_months
 from p2pledger.fhir.dates import instants
 from p2pledger.fhir.spans import Resource
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -107,8 +108,14 @@ def clinical_date(resource: Resource) -> str | None:
 def months_of(resource: Resource) -> tuple[int, int] | None:
     """Return the first and last month that the resource spans, or None if it has no date.
 
-    A period without an end is ongoing. Raises like `clinical_date` and `month_of`.
+    A period without an end is ongoing, and a corrected record can keep its `former_months`. Raises like
+    `clinical_date` and `month_of`.
     """
+    stated, former = _stated_months(resource), former_months(resource)
+    return stated if former is None else (former[0], max(*former, *stated or ()))
+
+
+def _stated_months(resource: Resource) -> tuple[int, int] | None:
     kind = resource["resourceType"]
     if kind in _UNDATED:
         return None

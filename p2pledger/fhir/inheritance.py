@@ -300,6 +300,10 @@ class LabelGraph:
         """Return the positions of the records that a reference names."""
         return [one for one in self._places.get(name, ()) if kind in (None, self._records[one].kind)]
 
+    def reasons(self, references: Iterable[tuple[str | None, str]]) -> list[int]:
+        """Return the positions of those targets of a visit's references that can tell what the visit was about."""
+        return [at for one in references for at in self.resolve(*one) if may_be_reason(self._records[at].kind)]
+
     def spread(
         self,
         own: Sequence[set[Label]],
@@ -330,7 +334,7 @@ class LabelGraph:
             if record.kind == "Binary" and index not in attached:
                 labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
         for stay in self._stays:
-            named = later[stay].union(*(labels[one] for one in self._targets[stay] if may_be_reason(records[one].kind)))
+            named = later[stay].union(*(labels[one] for one in self.reasons(records[stay].references)))
             if named <= first[stay] and not records[stay].has_narrative:
                 labels[stay] = first[stay]
         return Spread(labels, {stay: first[stay] for stay in self._stays})

@@ -3,18 +3,97 @@
 Each function changes the new version in place. The gateway uses them in overlay mode, and the custodian for a vault.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
+from p2pledger.fhir.clinical_dates import months_of
+from p2pledger.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
+from p2pledger.fhir.origins import author_references, visit_references
+from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
 from p2pledger.fhir.spans import Resource
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Rejected
 
 _VISITS = ("Encounter", "EpisodeOfCare")
 _KIND_OF_VISIT = (
     *("type", "serviceType", "serviceProvider", "location", "episodeOfCare", "basedOn", "appointment"),
     *("reasonCode", "reasonReference", "diagnosis", "hospitalization", "contained"),
 )
+_LINKS = (
+    *("diagnosis", "reasonReference", "appointment", "basedOn", "request", "result", "hasMember", "specimen"),
+    *("imagingStudy", "media", "relatesTo"),
+)
+"""The elements by which a record has parts, or belongs to an order or a letter (`belonging`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restricted:
+    """The ways in which the patient's restrictions cover a stored record for certain."""
+
+    by_visit: bool
+    by_record: bool
+    by_author: bool
+    periods: Collection[tuple[int, int]]
+    """All of her hidden periods, each as its first and last month."""
+
+
+def may_lift_restriction(stored: Resource, new: Resource) -> bool:
+    """Return whether an update changes anything by which a restriction could cover the record or its parts."""
+    has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
+    return has_moved or any(_dropped_links(stored, new, name) for name in _LINKS)
+
+
+def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restricted) -> None:
+    """Keep the new version and its parts under the restrictions that cover the stored one. Raises InvalidInput."""
+    codes, before, after = corrections_of(stored), _months(stored), _months(new)
+    if restricted.by_visit and _changes_visit(stored, new):
+        codes.append(VISIT)
+    if restricted.by_author and _drops_author(stored, new):
+        codes.append(AUTHOR)
+    if before and any(_overlap(before, one) and not _overlap(after, one) for one in restricted.periods):
+        codes.append(f"{before[0]}-{before[1]}")
+    _keep_in_meta(new, "tag", ({"system": SYSTEM, "code": one} for one in dict.fromkeys(codes)))
+    if restricted.by_visit or restricted.by_record or VISIT in codes:
+        for name in _LINKS:
+            if isinstance(stored.get(name), list):
+                _keep(new, name, _dropped_links(stored, new, name))
+            elif _dropped_links(stored, new, name):
+                _keep_omitted(stored, new, [name])
+
+
+def _changes_visit(stored: Resource, new: Resource) -> bool:
+    return _targets(visit_references(stored)) != _targets(visit_references(new))
+
+
+def _drops_author(stored: Resource, new: Resource) -> bool:
+    before, after = _targets(author_references(stored)), _targets(author_references(new))
+    is_contained = any(one.startswith("#") for one in before)
+    return not before <= after or (is_contained and stored.get("contained") != new.get("contained"))
+
+
+def _dropped_links(stored: Resource, new: Resource, name: str) -> list[Any]:
+    def targets_in(value: Any) -> set[str]:
+        found = _targets(one for one, _ in objects_in(value) if "reference" in one or "identifier" in one)
+        return {one for one in found if not one.startswith("#")}  # A contained record goes with its link.
+
+    kept = targets_in(new.get(name))
+    return [one for one in _listed(stored, name) if not targets_in(one) <= kept]
+
+
+def _targets(references: Iterable[Mapping[str, Any]]) -> set[str]:
+    return {str(one.get("reference") or one.get("identifier") or one.get("display")) for one in references}
+
+
+def _months(resource: Resource) -> tuple[int, int] | None:
+    try:
+        return months_of(resource)
+    except Rejected:
+        return None
+
+
+def _overlap(months: tuple[int, int] | None, period: tuple[int, int]) -> bool:
+    return months is not None and months[0] <= period[1] and period[0] <= months[1]
 
 
 def keep_labels(stored: Resource, new: dict[str, Any]) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from p2pledger.fhir.bundle_links import BundleLinks
+from p2pledger.fhir.correction_tags import AUTHOR, VISIT, corrections_of
 from p2pledger.fhir.inheritance import links_in
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, Resource
@@ -23,6 +24,7 @@ NO_ENCOUNTER = ""
 IN_THE_NAME_OF = "@"
 """The prefix for the organisation that an author acted for, as in `@Organization/1`."""
 
+_UNCLEAR = {"display": UNKNOWN}
 _AUTHOR_ELEMENTS = frozenset(
     {"assessor", "asserter", "attester", "authenticator", "author", "authorReference", "careManager", "collector"}
     | {"contributor", "enterer", "expressedBy", "informant", "informationSource", "interpreter", "observer", "operator"}
@@ -74,7 +76,9 @@ class OriginResolver:
         self._own |= {f"{kind}?{identifier}": own for identifier in _identifiers(resource.get("identifier"))}
         if kind == "PractitionerRole":
             self._roles[own] = resource
-        if kind == "Encounter" and isinstance(resource.get("partOf"), dict):
+        if kind == "Encounter" and VISIT in corrections_of(resource):
+            self._stays[own] = _UNCLEAR
+        elif kind == "Encounter" and isinstance(resource.get("partOf"), dict):
             self._stays[own] = resource["partOf"]
 
     def authors(self, resource: Resource, at_most: int) -> tuple[str, ...]:
@@ -82,7 +86,7 @@ class OriginResolver:
 
         If there are more than `at_most`, UNKNOWN stands for the rest.
         """
-        found = sorted({name for actor in _actors(resource) for name in self._persons(actor, resource)})
+        found = sorted({name for actor in author_references(resource) for name in self._persons(actor, resource)})
         return tuple(found) if len(found) <= at_most else tuple(sorted({UNKNOWN, *found[: at_most - 1]}))
 
     def encounter(self, resource: Resource, earlier: Callable[[], Mapping[str, str]] = dict) -> str:
@@ -184,6 +188,13 @@ def is_individual_author(author: str) -> bool:
     return author.split("/", maxsplit=1)[0] in _ACTOR_TYPES
 
 
+def author_references(resource: Resource) -> Iterator[Mapping[str, Any]]:
+    """Yield the references to a record's contributors."""
+    yield from _actors(resource)
+    if AUTHOR in corrections_of(resource):
+        yield _UNCLEAR
+
+
 def _actors(value: Any) -> Iterator[Mapping[str, Any]]:
     """Yield every reference to a contributor, at any depth."""
     if isinstance(value, list):
@@ -214,7 +225,9 @@ def _is_reference(value: Any) -> bool:
 
 def visit_references(resource: Resource) -> Iterator[Mapping[str, Any]]:
     """Yield the references to a record's visits, or from a visit to the stay that it is part of."""
-    return _visits({"encounter": resource.get("partOf")} if resource["resourceType"] == "Encounter" else resource)
+    yield from _visits({"encounter": resource.get("partOf")} if resource["resourceType"] == "Encounter" else resource)
+    if VISIT in corrections_of(resource):
+        yield _UNCLEAR
 
 
 def _visits(value: Any) -> Iterator[Mapping[str, Any]]:

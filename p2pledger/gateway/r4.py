@@ -271,6 +271,7 @@ VAULT = Interface(
         name: ResourceSupport(
             ALL_READS if name == "Patient" else tuple(dict.fromkeys((*ALL_READS, *served.interactions))),
             _local_parameters(name),
+            has_conditional_writes="identifier" in _local_parameters(name),
         )
         for name, served in _OVERLAY.items()
         if name != "Provenance" and (served.source == "chart" or name in CORE_DIRECTORY)

@@ -334,7 +334,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
         )
         rules = await _rules(setup, custodian, policy, nursery)
-        own_records, writes, extra_routes = _overlay(setup, parts, rules.labels) or _vault(setup, parts)
+        own_records, writes, extra_routes = _overlay(setup, parts, rules.labels) or _vault(setup, parts, rules.labels)
         exports = Exports(ExportStore.configured(store, setup.folder, config), own_records, nursery, setup.now_s)
         sender = SubscriptionSender(
             SubscriptionStore(store), directory, http, allowed_by(config.subscriptions), setup.now_s
@@ -450,7 +450,9 @@ def _overlay(
     return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks, sharing), routes
 
 
-def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:
+def _vault(
+    setup: GatewaySetup, parts: _Parts, policy: Callable[[], LabellingPolicy]
+) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:
     """Return the reader and the writer in vault mode.
 
     There are no extra routes: other members ask the vault service.
@@ -461,9 +463,11 @@ def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter
         directory,
         parts.sessions,
         locator=Locator(parts.hints, "vaults"),
+        reduces_stays=lambda: policy().is_narrow,
         file_space=setup.file_space,
     )
-    return records, VaultWriter(directory, records, VersionSupport(directory.ledger), setup.urls.base), []
+    locks = ConditionLocks(parts.store.locks)
+    return records, VaultWriter(directory, records, VersionSupport(directory.ledger), setup.urls.base, locks), []
 
 
 def _access_parts(

@@ -29,7 +29,7 @@ def sealed_copy(vault: Vault, pid: bytes) -> bytes:
     lineage, bytes_left = Lineage(manifests), COPY_BYTES_MAX
     batches = []
     for manifest in manifests:
-        entries = [entry for entry in manifest.entries if lineage.later(manifest.ref(entry.index)) is None]
+        entries = [entry for entry in manifest.entries if lineage.is_own_latest(manifest.ref(entry.index))]
         bytes_left -= sum(entry.size for entry in entries)
         if bytes_left < 0:
             raise InvalidInput(f"the records exceed a copy's limit of {COPY_BYTES_MAX} bytes; use 'record handover'")

@@ -41,6 +41,8 @@ class IndexEntry:
     """Further class handles that the consents must allow. They are in no leaf, and in no index file."""
     wholes: frozenset[Whole] = frozenset()
     """The excluded visits and records that it belongs to. They are in no leaf or index file either."""
+    original: RecordRef | None = None
+    """The stay of which this is a reduced copy. That is in no leaf or index file either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +153,7 @@ def _entries(manifest: Manifest) -> Iterable[IndexEntry]:
             authors=leaf.authors,
             encounter=leaf.encounter,
             month=leaf.month,
+            original=entry.original,
         )
 
 

@@ -30,6 +30,9 @@ from p2pledger.wallet.keyring import Custodian, Patient
 _OBJECT_BYTES_MAX = limits.FHIR_RESOURCE_BYTES_MAX + 4096
 _MANIFEST_BYTES_MAX = 1024 * limits.FHIR_ENTRIES_MAX
 """An entry is about 350 bytes."""
+_REDUCED = re.compile(r"#reduced/1/(?P<batch>[0-9a-f]{32})/(?P<index>[0-9]{1,9})/(?P<id>.*)", re.DOTALL)
+LABELLED_BUNDLE = "Labelled/Bundle/1"
+"""Stored as an author name if a visit of the batch came in a Bundle with a sensitive label. Bundles are not stored."""
 
 
 class ManifestEntry(Record, frozen=True):
@@ -65,6 +68,22 @@ class ManifestEntry(Record, frozen=True):
     def fhir_id(self) -> str | None:
         """The resource's FHIR id, or None if it has none."""
         return self.resource_id if self.resource_id is not None and is_server_id(self.resource_id) else None
+
+    @property
+    def original(self) -> RecordRef | None:
+        """If this is the reduced copy of a stay, the version that it was made from."""
+        found = _REDUCED.fullmatch(self.resource_id or "") if self.resource_type == "Encounter" else None
+        return None if found is None else RecordRef(Bytes16(bytes.fromhex(found["batch"])), int(found["index"]))
+
+    def as_served(self) -> "ManifestEntry":
+        """Return the entry as readers may learn it, so a reduced copy has the id of its original."""
+        found = _REDUCED.fullmatch(self.resource_id or "") if self.resource_type == "Encounter" else None
+        return self if found is None else replace(self, resource_id=found["id"] or None)
+
+
+def reduced_name(original: RecordRef, resource_id: str | None) -> str:
+    """Return the `resource_id` of a stay's reduced copy. It is no FHIR id, so no ingest takes the copy for the stay."""
+    return f"#reduced/1/{original}/{resource_id or ''}"
 
 
 class SealedRecord(Record, frozen=True):
@@ -263,6 +282,7 @@ class Manifest(Record, frozen=True):
         said |= {("label", label) for entry in kept for label in entry.labels}
         said |= {("author", author) for entry in kept for author in entry.authors}
         said |= {("author", JUDGE + name) for name in self.judges if kept}
+        said |= {("author", LABELLED_BUNDLE)} if kept else set()
         said |= {("author", copies_of(entry)) for entry in kept}
         said |= {
             ("author", lasting_name(index, first))

@@ -89,7 +89,7 @@ def _pieces(
     lineage = Lineage(manifests)
     for manifest in manifests:
         batch_id = manifest.batch_id
-        entries = [entry for entry in manifest.entries if lineage.later(manifest.ref(entry.index)) is None]
+        entries = [entry for entry in manifest.entries if lineage.is_own_latest(manifest.ref(entry.index))]
         if wanted:
             entries = [entry for entry in entries if manifest.ref(entry.index) in wanted]
         if batch_id < start.batch_id or not entries:

@@ -99,6 +99,8 @@ def hand_over(vault: Vault, pid: bytes, target: ObjectStore) -> int:
     """
     records = 0
     for manifest in vault.chart(pid):
+        if any(entry.original for entry in manifest.entries):  # She gets the whole stays, not their reduced copies.
+            continue
         for entry in manifest.entries:
             if vault.store.has(entry.object):
                 target.put(entry.object, vault.store.get(entry.object))

@@ -12,7 +12,11 @@ class Lineage:
     def __init__(self, chart: Iterable[Manifest]) -> None:
         self._earlier: dict[tuple[bytes, int], RecordRef] = {}
         self._later: dict[tuple[bytes, int], RecordRef] = {}
+        self.originals: dict[RecordRef, RecordRef] = {}
+        """For each reduced copy of a stay, the version that it was made from."""
         for manifest in chart:
+            visits = (entry for entry in manifest.entries if entry.resource_type == "Encounter")
+            self.originals |= {manifest.ref(one.index): ref for one in visits if (ref := one.original)}
             for index, earlier in manifest.revisions.items():
                 self._earlier[manifest.batch_id, index] = earlier
                 self._later[earlier.batch_id, earlier.index] = manifest.ref(index)
@@ -20,6 +24,15 @@ class Lineage:
     def later(self, ref: RecordRef) -> RecordRef | None:
         """Return a record's next version, or None if it is the latest."""
         return self._later.get((ref.batch_id, ref.index))
+
+    def is_own_latest(self, ref: RecordRef) -> bool:
+        """Return whether the patient gets this record: it is a latest version, and no reduced copy."""
+        return self.later(ref) is None and ref not in self.originals
+
+    def copies(self, refs: Iterable[RecordRef]) -> list[RecordRef]:
+        """Return the reduced copies of these versions."""
+        wanted = {*refs}
+        return [copy for copy, original in self.originals.items() if original in wanted]
 
     def number(self, ref: RecordRef) -> int:
         """Return a record's version number, starting from 1."""
@@ -37,8 +50,9 @@ class Lineage:
         return found
 
     def others(self, refs: Collection[RecordRef]) -> list[RecordRef]:
-        """Return all other versions of these records."""
+        """Return all other versions of these records, and their reduced copies."""
         found = {(ref.batch_id, ref.index): ref for named in refs for ref in self.all_of(named)}
+        found |= {(ref.batch_id, ref.index): ref for ref in self.copies(found.values())}
         return [found[place] for place in sorted(found.keys() - {(ref.batch_id, ref.index) for ref in refs})]
 
     def _up_to(self, ref: RecordRef) -> list[RecordRef]:
@@ -49,9 +63,9 @@ class Lineage:
 
 
 def last_versions(chart: Iterable[Manifest]) -> list[tuple[Manifest, ManifestEntry]]:
-    """Return the latest version of each record in a chart, with its manifest."""
+    """Return the latest version of each record in a chart, with its manifest. Reduced copies are left out."""
     found, gone = dict[tuple[bytes, int], tuple[Manifest, ManifestEntry]](), set[tuple[bytes, int]]()
     for manifest in chart:
         gone |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}
         found |= {(manifest.batch_id, entry.index): (manifest, entry) for entry in manifest.entries}
-    return [one for place, one in found.items() if place not in gone]
+    return [one for place, one in found.items() if place not in gone and one[1].original is None]

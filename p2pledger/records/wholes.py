@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable
 
 from msgspec import structs
 
+from p2pledger.fhir.kept_protection import Restricted
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
 from p2pledger.primitives.codec import Value
 
@@ -25,9 +26,7 @@ class Whole(Value, frozen=True):
     @staticmethod
     def excluded_by(consents: Iterable[Consent]) -> "Whole":
         """Return all that consents deny to any reader, given in the form of `older_form.with_exclusions`."""
-        scopes = list[ConsentGrant | PolicyException]()
-        for terms in (one.terms for one in consents if one.revoked is None):
-            scopes += terms.exceptions if terms.base == "permit" else [terms]
+        scopes = denied_scopes(consents)
         records = frozenset(handle for one in scopes for handle in one.records)
         copies = frozenset(handle for one in scopes for handle in one.compartments or () if records)
         return Whole(frozenset(handle for one in scopes for handle in one.encounters), records, copies)
@@ -47,6 +46,30 @@ class Whole(Value, frozen=True):
     def in_doubt(self) -> "Whole":
         """Return the whole of a record that might belong to any of this."""
         return structs.replace(self, is_in_doubt=True)
+
+
+def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyException]:
+    """Return the parts of a chart that consents deny to any reader. They are given as for `Whole.excluded_by`."""
+    scopes = list[ConsentGrant | PolicyException]()
+    for terms in (one.terms for one in consents if one.revoked is None):
+        scopes += terms.exceptions if terms.base == "permit" else [terms]
+    return scopes
+
+
+def restricts_by_origin(consents: Iterable[Consent]) -> bool:
+    """Return whether consents deny a visit, a record, an author or a period, which an update could leave."""
+    return any(one.encounters or one.records or one.authors or one.months for one in denied_scopes(consents))
+
+
+def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], authors: Collection[bytes]) -> Restricted:
+    """Return how consents cover a record, given what it belongs to and the handles of its known authors."""
+    scopes, certain = denied_scopes(consents), [one for one in wholes if not one.is_in_doubt]
+    return Restricted(
+        by_visit=any(one.encounters for one in certain),
+        by_record=any(one.records or one.compartments for one in certain),
+        by_author=any(handle in authors for one in scopes for handle in one.authors),
+        periods={one.months for one in scopes if one.months},
+    )
 
 
 def with_wholes(request: AccessRequest, wholes: Collection[Whole]) -> AccessRequest:

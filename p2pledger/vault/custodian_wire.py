@@ -117,6 +117,7 @@ class ListIdentifiers(Record, frozen=True, tag=60):
 
 
 ABOUT_ANOTHER_PERSON = "a document gives another identifier or date of birth than its patient's chart"
+BAD_PATCH = "the patch cannot be applied: "
 SUBMITTED_BEFORE = "the chart has a document with this masterIdentifier already"
 """The details of E_FHIR_INVALID that a gateway recognises."""
 
@@ -269,6 +270,28 @@ class CorrectRecord(Record, frozen=True, tag=470):
     patient: tuple[Name, Bytes16]
     version: Annotated[str, Meta(max_length=64)]
     """The FHIR versionId that must be the latest. Empty: whichever is."""
+
+
+class PatchRecord(Record, frozen=True, tag=471):
+    """Like CorrectRecord, with a JSON Patch or FHIRPath Patch that neither compares nor copies the record's values."""
+
+    patch: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
+    patient: tuple[Name, Bytes16]
+    resource_type: Name
+    resource_id: Name
+    version: Annotated[str, Meta(max_length=64)]
+
+
+class FindNumbered(Record, frozen=True, tag=472):
+    """Find up to two records for a conditional write, hidden or not, also in merged charts. Reply: TakenReply.
+
+    Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    pid: Bytes16
+    resource_type: Name
+    identifiers: Annotated[tuple[str, ...], Meta(min_length=1)]
+    """Values of the search parameter `identifier`, which must all match."""
 
 
 class ListChanged(Record, frozen=True, tag=200):
@@ -453,6 +476,8 @@ GatewayOrPatientRequest: TypeAlias = (
     | ListProposed
     | ReviseRecord
     | CorrectRecord
+    | PatchRecord
+    | FindNumbered
     | ListChanged
     | ListVersions
     | ListCosigned

@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
@@ -64,9 +64,18 @@ def day(seed: int, beds: int) -> Iterator[Message | Restriction]:
         yield from steps
 
 
-def _stay(random: Random, number: int) -> Iterator[Message | Restriction]:
+def stay_in_a_vault(seed: int, patient_search: str) -> Iterator[Message | Restriction]:
+    """Yield one stay's messages. A vault has no Patient writes, and its patches must name the chart."""
+    for step in _stay(Random(seed), 1, patient_search):
+        if isinstance(step, Message) and step.method == "PATCH":
+            yield replace(step, path=f"{step.path}&{patient_search.replace('Patient?', 'patient.')}")
+        elif isinstance(step, Restriction) or not step.path.startswith("Patient"):
+            yield step
+
+
+def _stay(random: Random, number: int, patient_search: str = "") -> Iterator[Message | Restriction]:
     her = patient(number)
-    about = {"subject": {"reference": name_of(her)}}
+    about = {"subject": {"reference": patient_search or name_of(her)}}
     stay = _record("Encounter", f"V{number}", status="in-progress", **about) | {"class": {"code": "IMP"}}
     yield _update(her)
     yield random.choice([_create, _update])(stay)

@@ -293,8 +293,8 @@ def merge(options: DeskOptions, who: str, other: str) -> None:
         if await desk.would_close_a_chart(*pids):
             say(
                 "warning: the patient has restricted a part of one record, so this merge closes the other chart, with "
-                "its allergies and its stay. Tell those who treat her. To reopen it, she needs a code from "
-                "'patient claim-code'"
+                "its allergies and its stay. Tell those who treat her. She can reopen it with a code from "
+                "'patient claim-code', or ask you for 'patient separate'"
             )
             if sys.stdin.isatty():
                 click.confirm("Merge them?", abort=True, err=True)
@@ -311,10 +311,21 @@ def merge(options: DeskOptions, who: str, other: str) -> None:
 @click.argument("other", metavar="OTHER")
 @with_desk
 def separate(options: DeskOptions, who: str, other: str) -> None:
-    """Undo a merge, whether the desk, an admission message or a Patient.link made it."""
+    """Undo a merge, whether the desk, an admission message or a Patient.link made it.
+
+    This also reopens a chart that the merge has closed. Tell the patient first what that reveals.
+    """
     pids = options.patient(who).pid, options.patient(other).pid
 
     async def work(desk: "PatientDesk") -> None:
+        if await desk.would_close_a_chart(*pids):
+            say(
+                "warning: this reopens the chart that the merge has closed. If both are hers, tell her first: what "
+                "she has hidden in one chart stays hidden, but staff will see whatever the other says about it, and "
+                "her blocks and objections will hold only in the chart for which she made them"
+            )
+            if sys.stdin.isatty():
+                click.confirm("Separate them?", abort=True, err=True)
         await desk.separate(*pids)
         if pids[1] in await desk.registry.group(pids[0]):
             say("this merge is undone, but the records are still merged through others; see 'patient show'")

@@ -385,8 +385,8 @@ def undeposited_versions(
     """Return these patients' batches of relabelled or resealed records whose one-time secrets are not deposited."""
     from p2pledger.custodian.ingest.deposits import undeposited
 
-    chart = (one for pid in people for one in vault.chart(pid))
-    sealed = [one.batch_id for one in chart if one.change == "relabelled" and one.batch_id not in but]
+    chart = (one for pid in people for one in vault.chart(pid) if one.batch_id not in but)
+    sealed = [one.batch_id for one in chart if one.change == "relabelled" or any(x.original for x in one.entries)]
 
     async def work(ledger: "LedgerClient") -> "list[bytes]":
         return await undeposited(ledger, vault, sealed)

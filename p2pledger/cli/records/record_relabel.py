@@ -1,6 +1,7 @@
 """`p2pledger record relabel` and `record reseal`: commit new versions of records with new labels or new keys."""
 
 from collections import Counter
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.relabelling import Relabelled
+    from p2pledger.custodian.ingest.stay_copies import StayCopies
     from p2pledger.records.vault import Vault
 
 
@@ -73,8 +75,7 @@ def relabel(
     changed, may_lose = _judge_all(judge, people), also_less or less_inherited
     found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:
-        assert vault.withheld_list is not None, "a home's vault has a list"
-        vault.withheld_list.add({str(one.ref) for one in found if one.is_more_sensitive} - vault.withheld())
+        _withhold(connection, vault, people, found)
     withheld = vault.withheld()
     _preview(connection, found, withheld)
     if unlisted := len(changed) - len(found):
@@ -84,11 +85,56 @@ def relabel(
         )
     if renew:
         _renew(connection, vault, people, found, may_lose, judge)
+        _renew_copies(connection, vault, people, one_time=False)
     elif open_ones := sum(one.is_more_sensitive and str(one.ref) not in withheld for one in found):
         say(
             f"{counted(open_ones, 'of them is', 'of them are')} still covered by consents for less sensitive records. "
             f"Use --{'renew' if knows_versions else 'withhold'} to stop that"
         )
+    if knows_versions and not renew and (stays := _wanted_copies(connection, vault, people)):
+        say(f"{counted(len(stays), 'stay needs', 'stays need')} a new reduced copy. Use --renew to make that")
+
+
+def _withhold(connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]") -> None:
+    """Withhold the records that have become more sensitive, and the reduced copies that are outdated."""
+    assert vault.withheld_list is not None, "a home's vault has a list"
+    copies = {str(one.earlier_copy) for one in _wanted_copies(connection, vault, people) if one.earlier_copy}
+    vault.withheld_list.add(copies.union(str(one.ref) for one in found if one.is_more_sensitive) - vault.withheld())
+
+
+def _stay_copies(connection: Connection, vault: "Vault") -> "StayCopies":
+    from p2pledger.custodian.ingest.chart_labels import ChartLabeller
+    from p2pledger.custodian.ingest.stay_copies import StayCopies
+
+    return StayCopies(ChartLabeller(vault, labels_of(connection).policy()))
+
+
+def _wanted_copies(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> "list[Relabelled]":
+    copies = _stay_copies(connection, vault)
+    return [one for pid in people for one in copies.wanted([*vault.chart(pid)])]
+
+
+def _renew_copies(connection: Connection, vault: "Vault", people: "Sequence[bytes]", *, one_time: bool) -> None:
+    """Commit the reduced copies of stays that are missing or outdated."""
+    from p2pledger.custodian.daemon import replicas_of
+    from p2pledger.custodian.ingest.heirs import CHART_LOCK
+
+    if not (stays := _wanted_copies(connection, vault, people)):
+        return
+    origin, patients = origin_of(
+        connection, vault, {x.batch.pid.hex(): (x.batch.pid, None) for x in stays}, one_time, False
+    )
+    copies = replace(_stay_copies(connection, vault), replicas=replicas_of(connection.home(), vault))
+
+    async def work(ledger: "LedgerClient") -> int:
+        count, locks = 0, locks_of(connection)
+        for patient in patients.values():
+            async with locks.hold(CHART_LOCK, patient.pid):
+                count += sum(len(one.entries) for one in await copies.renew(ledger, origin, patient))
+        return count
+
+    count = connection.ask(connection.organisation().account, work)
+    say(f"{counted(count, 'stay has', 'stays have')} a new reduced copy")
 
 
 def _judge_all(judge: "Callable[[bytes], Iterable[Relabelled]]", people: "Sequence[bytes]") -> "list[Relabelled]":
@@ -173,6 +219,7 @@ def _commit_interrupted(
 
     custodian = connection.organisation()
     sizes = {one.batch_id: len(one.entries) for pid in people for one in vault.chart(pid) if one.change == "relabelled"}
+    copies = {one.batch_id for pid in people for one in vault.chart(pid) if any(x.original for x in one.entries)}
 
     async def work(ledger: "LedgerClient") -> dict[bytes, int]:
         committed = await commit_missing(ledger, vault, batches, replicas_of(connection.home(), vault))
@@ -180,7 +227,7 @@ def _commit_interrupted(
             say(f"committed batch {batch_id.hex()}, whose ingest had been interrupted")
         return {batch_id: sizes[batch_id] for batch_id in committed if batch_id in sizes}
 
-    batches = {*sizes, *(one.batch.batch_id for one in found)}
+    batches = {*sizes, *copies, *(one.batch.batch_id for one in found)}
     return connection.ask(custodian.account, work) if batches else {}
 
 
@@ -291,6 +338,7 @@ def reseal(
     renewed = _commit_interrupted(connection, vault, people, found)
     first = None if months is None else months[0]
     renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
+    _renew_copies(connection, vault, people, one_time=one_time)
     if one_time:
         deposit_all(connection, vault, [*renewed, *undeposited_versions(connection, vault, people, renewed)])
     say(

@@ -17,7 +17,7 @@ from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult, RecordFacts, spread
 from p2pledger.custodian.ingest.spool import LazySequence
 from p2pledger.fhir.file_contents import examine, with_findings
-from p2pledger.fhir.inheritance import Step, steps_from_target
+from p2pledger.fhir.inheritance import LabelGraph, Step, steps_from_target
 from p2pledger.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
@@ -62,6 +62,17 @@ class Arrival:
 
 
 @dataclass(frozen=True, slots=True)
+class ChartStays:
+    """A chart's visits and sensitive records."""
+
+    graph: LabelGraph
+    labels: Sequence[set[Label]]
+    """By position in the graph."""
+    least: Mapping[RecordRef, set[Label]]
+    """The labels that each stay has without its diagnoses."""
+
+
+@dataclass(frozen=True, slots=True)
 class _Chart:
     latest: Sequence[Stored]
     former: Sequence[Stored]
@@ -86,7 +97,7 @@ class ChartLabeller:
         chart = self._chart(pid, replaced, _is_sensitive)
         # Under the narrow rule, a stay passes its diagnoses on without being sensitive itself.
         if has_carriers := self.judges.is_narrow and bool(chart.latest):
-            chart = self._chart(pid, replaced, lambda one: _is_sensitive(one) or one.resource_type == "Encounter")
+            chart = self._chart(pid, replaced, _may_pass_on)
         labels = self._spread([*incoming, *self._held(chart, unreadable)])
         heirs = []
         may_pass_on = any(labels[: len(incoming)]) or (has_carriers and any(one.links.is_stay for one in incoming))
@@ -103,6 +114,19 @@ class ChartLabeller:
         facts = self._held(chart, None) if keeps_unexplained else self._facts(chart.latest, None)
         return list(zip(chart.latest, self._spread(facts), strict=True))
 
+    def stays(self, pid: bytes) -> ChartStays:
+        """Return what is needed to reduce a chart's stays. A label that no diagnosis explains stays on them."""
+        chart = self._chart(pid, (), _may_pass_on)
+        plain_facts = self._facts(chart.latest, set())
+        explained = spread([*plain_facts, *self._facts(chart.former, set())], is_wide=True)[: len(plain_facts)]
+        facts = _with_unexplained(plain_facts, chart.latest, explained)
+        stored = [{*plain(entry.labels)} - {"N"} for _, entry in chart.latest]
+        direct = [one.direct | (own - known) for one, own, known in zip(facts, stored, explained, strict=True)]
+        graph = LabelGraph([one.links for one in facts], is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
+        found = graph.spread([one.own | own for one, own in zip(facts, stored, strict=True)], direct)
+        least = {chart.latest[at][0].ref(chart.latest[at][1].index): labels for at, labels in found.reduced.items()}
+        return ChartStays(graph, found.labels, least)
+
     def _spread(self, facts: Sequence[RecordFacts]) -> list[set[Label]]:
         return spread(facts, is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
 
@@ -110,7 +134,8 @@ class ChartLabeller:
         found, relabelled = dict[RecordRef, Stored](), set[bytes]()
         revised, copied = set(replaced), set[RecordRef]()
         for manifest in self.vault.chart(pid):
-            found |= {manifest.ref(entry.index): (manifest, entry) for entry in manifest.entries if is_wanted(entry)}
+            wanted = (entry for entry in manifest.entries if is_wanted(entry) and entry.original is None)
+            found |= {manifest.ref(entry.index): (manifest, entry) for entry in wanted}
             if manifest.change == "relabelled":
                 relabelled.add(manifest.batch_id)
                 copied.update(manifest.revisions.values())
@@ -146,7 +171,7 @@ class ChartLabeller:
         items = LazySequence(item, len(missing))
         for place, facts in zip(missing, self.judges.facts(items) if missing else (), strict=True):
             manifest, entry = stored[place]
-            found[place] = _with_visits(facts, entry, addresses[manifest.batch_id]) if self.judges.is_narrow else facts
+            found[place] = _with_targets(facts, entry, addresses[manifest.batch_id]) if self.judges.is_narrow else facts
             if manifest.ref(entry.index) not in (unreadable or ()):
                 self.cache.put(policy, entry, found[place])
         return [found[place] for place in range(len(stored))]
@@ -176,16 +201,21 @@ def stated_file(data: bytes) -> dict[str, Any]:
     return with_findings({"resourceType": "Binary"}, replace(examine([data]), is_examined=True))
 
 
-def _with_visits(facts: RecordFacts, entry: ManifestEntry, addresses: Mapping[int, Mapping[str, str]]) -> RecordFacts:
-    """Add the visits that a record names by `urn:`, since a stay's stored labels do not tell of its diagnoses."""
+def _with_targets(facts: RecordFacts, entry: ManifestEntry, addresses: Mapping[int, Mapping[str, str]]) -> RecordFacts:
+    """Add the `urn:` references to and from visits, since a stay's stored labels do not tell of its diagnoses."""
     targets = (one.partition("/") for one in addresses.get(entry.index, {}).values())
-    references = (*facts.links.references, *((kind, name) for kind, _, name in targets if kind == "Encounter"))
-    names = facts.links.names.union([entry.resource_id] if entry.resource_id and facts.links.is_stay else [])
+    added = ((kind, name) for kind, _, name in targets if "Encounter" in (kind, entry.resource_type))
+    references = (*facts.links.references, *added)
+    names = facts.links.names.union([entry.resource_id] if entry.resource_id else [])
     return replace(facts, links=replace(facts.links, references=references, names=names))
 
 
 def _is_sensitive(entry: ManifestEntry) -> bool:
     return entry.labels != ("N",)
+
+
+def _may_pass_on(entry: ManifestEntry) -> bool:
+    return _is_sensitive(entry) or entry.resource_type == "Encounter"
 
 
 def _with_unexplained(

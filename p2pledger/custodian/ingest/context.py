@@ -43,6 +43,7 @@ async def ingest_context(
         source=source,
         excluded={pid: excluded(held) for pid, held in consents.items()},
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
+        consents=consents,
     )
 
 

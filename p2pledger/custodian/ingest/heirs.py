@@ -53,13 +53,13 @@ class HeirRelabeller:
         """
         self.unreadable |= arrival.unreadable
         found = [Relabelled(*stored, labels) for stored, labels in arrival.heirs]
-        heirs = await _not_erased(ledger, [one for one in found if one.ref not in superseded])
+        heirs = await not_erased(ledger, [one for one in found if one.ref not in superseded])
         needed = sorted({*arrival.relabelled_before, *(one.batch.batch_id for one in heirs)})
         interrupted = [one for one in needed if await ledger.current(state_keys.batch(one)) is None]
         await commit_missing(ledger, self.vault, interrupted, self.replicas)
         if not heirs:
             return []
-        origin = replace(self.origin, capsules=await self._capsules(ledger, heirs))
+        origin = replace(self.origin, capsules=await capsules_for(ledger, self.origin, heirs))
         stuck = {one.ref for one in heirs if not _can_renew(one, origin, arrival)}
         await trio.to_thread.run_sync(
             self._withhold, [one.ref for one in heirs if one.ref in stuck and one.entry.capsule]
@@ -71,13 +71,6 @@ class HeirRelabeller:
             self.renewed += len(prepared.manifest.entries)
             committed.append(prepared.manifest)
         return committed
-
-    async def _capsules(self, ledger: LedgerClient, heirs: Sequence[Relabelled]) -> Capsules | None:
-        """Return the threshold key if there is one, even if the incoming records are stored without it."""
-        own = self.origin.capsules
-        if (own is not None and not own.is_one_time) or not any(one.entry.capsule for one in heirs):
-            return own
-        return await capsules_of(ledger) or own
 
     def _withhold(self, refs: Sequence[RecordRef]) -> None:
         known = self.vault.withheld()
@@ -93,7 +86,15 @@ def _can_renew(heir: Relabelled, origin: IngestContext, arrival: Arrival) -> boo
     return origin.tells_reasons and has_key and heir.ref not in arrival.unreadable
 
 
-async def _not_erased(ledger: LedgerClient, records: Sequence[Relabelled]) -> list[Relabelled]:
+async def capsules_for(ledger: LedgerClient, origin: IngestContext, records: Sequence[Relabelled]) -> Capsules | None:
+    """Return the threshold key for stored records if there is one, even if the incoming ones are stored without it."""
+    own = origin.capsules
+    if (own is not None and not own.is_one_time) or not any(one.entry.capsule for one in records):
+        return own
+    return await capsules_of(ledger) or own
+
+
+async def not_erased(ledger: LedgerClient, records: Sequence[Relabelled]) -> list[Relabelled]:
     """Leave out records whose erasure is under way. No reader gets them, and the chain would refuse a new version."""
     erased = {}
     for batch_id in sorted({one.batch.batch_id for one in records}):

@@ -212,10 +212,14 @@ class LabellingPolicy:
         The second value says whether the record has clinical codes that neither a code table nor the program knows.
         """
         found, is_unjudged = item.derived(_by_content, self.tables)
-        marked = marks({"meta": item.around["meta"]}, tag_labels(self.tables)) if "meta" in item.around else set()
+        marked = self.bundle_labels(item)
         if self.restricts_unexamined and not all(one.is_examined for one in item.derived(findings_in)):
             marked.add("R")
         return marked.union(found, answer or ()) - {"N"}, is_unjudged and answer is None
+
+    def bundle_labels(self, item: ExtractedResource) -> set[Label]:
+        """Return the sensitive labels of the Bundle that a record came in."""
+        return marks({"meta": item.around["meta"]}, tag_labels(self.tables)) - {"N"} if "meta" in item.around else set()
 
     def direct_labels(self, item: ExtractedResource, answer: Labels | None, own: set[Label]) -> set[Label]:
         """Return those of a record's `own` labels that are not due to the diagnoses that a visit lists."""

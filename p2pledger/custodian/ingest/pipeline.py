@@ -16,6 +16,7 @@ from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
+from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
@@ -75,6 +76,8 @@ class IngestRun:
                     await trio.to_thread.run_sync(self.survey.add, part.items, name)
                     await self._take_part(ledger, part, patient, standing, sealed)
                 await self._demand_committed(ledger, standing.relied_on)
+                if self._origin.judges.is_narrow and knows_versions:
+                    await StayCopies(self._labeller, self._replicas).renew(ledger, self._origin, patient)
             self._add_up(standing)
             done += charts.records(name)
             progress(done, total)

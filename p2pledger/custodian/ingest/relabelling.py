@@ -27,6 +27,10 @@ class Relabelled:
     entry: ManifestEntry
     labels: tuple[str, ...]
     """The labels that it would get today."""
+    reduced: bytes | None = None
+    """If given, the record stays as it is, and gets a reduced copy with this content and these labels."""
+    earlier_copy: RecordRef | None = None
+    """The reduced copy that the new one supersedes."""
 
     @property
     def ref(self) -> RecordRef:

@@ -31,6 +31,7 @@ from p2pledger.records.manifest import (
     copies_of,
     encounter_name,
     link_name,
+    reduced_name,
     revision_name,
     seal_manifest,
     source_names,
@@ -132,14 +133,14 @@ def _sealed_anew(
 ) -> PreparedBatch:
     custodian, handles = origin.custodian, Handles(origin.custodian, patient.pid)
     labelled = [(one, one.labels if also_less else one.joined) for one in found]
-    digest = sha256("\n".join(f"{one.ref} {labels}" for one, labels in labelled).encode())
+    digest = sha256("\n".join(f"{one.ref} {labels}{_about_copy(one)}" for one, labels in labelled).encode())
     batch_id = Bytes16(custodian.derived(b"labels" + patient.pid + digest))
     entries, sources, objects = list[ManifestEntry](), list[str](), dict[bytes, bytes]()
     batches = {
         batch.batch_id: _BatchMetadata.of(batch) for batch in {one.batch.batch_id: one.batch for one in found}.values()
     }
     for index, (one, labels) in enumerate(labelled):
-        data, salt = vault.open_entry(one.batch, one.entry), secrets.token_bytes(SALT_BYTES)
+        data, salt = one.reduced or vault.open_entry(one.batch, one.entry), secrets.token_bytes(SALT_BYTES)
         sealed = Sealed.of(data, RecordRef(batch_id, index), origin, patient)
         objects |= sealed.objects
         entry = replace_entry(
@@ -152,6 +153,8 @@ def _sealed_anew(
             compartment=handles.add("compartment", compartment_name(one.entry.resource_class, labels)),
             capsule=sealed.capsule,
         )
+        if one.reduced:
+            entry = replace_entry(entry, resource_id=reduced_name(one.ref, entry.resource_id), size=len(data))
         before = batches[one.batch.batch_id]
         _name(handles, entry, one, before)
         lasted = entry.month, last_month(entry, partial(bytes, data))
@@ -171,6 +174,10 @@ def _sealed_anew(
         key_epoch=0 if origin.capsules is None else origin.capsules.key_epoch,
     )
     return PreparedBatch(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects)
+
+
+def _about_copy(one: Relabelled) -> str:
+    return "" if one.reduced is None else f" {sha256(one.reduced).hex()} {one.earlier_copy}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,9 +204,11 @@ def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _Batc
         handles.add("author", author)
     if entry.encounter is not None:
         handles.add("encounter", encounter_name(entry.encounter))
-    if copies_of(entry) in before.names:
-        handles.put(before.names[copies_of(entry)])  # A file may have the handle of its document.
-    for link in before.links.get(one.entry.index, {}).items():
-        handles.add("author", link_name(entry.index, *link))
-    revision = revision_name(entry.index, one.ref, "relabelled")
-    handles.put(HandleName(one.ref.batch_id, "author", revision))
+    if (copies := before.names.get(copies_of(one.entry))) is not None:  # A file may have the handle of its document.
+        handles.put(HandleName(copies.handle, copies.kind, copies_of(entry)))
+    for address, target in before.links.get(one.entry.index, {}).items():
+        if one.reduced is None or f'"{address}"'.encode() in one.reduced:
+            handles.add("author", link_name(entry.index, address, target))
+    if (earlier := one.earlier_copy if one.reduced else one.ref) is not None:
+        revision = revision_name(entry.index, earlier, "revised" if one.reduced else "relabelled")
+        handles.put(HandleName(earlier.batch_id, "author", revision))

@@ -29,6 +29,7 @@ from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.resources import organisation_references
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, bundle_resources, read_whole
 from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
+from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
@@ -40,6 +41,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.manifest import (
     JUDGE,
+    LABELLED_BUNDLE,
     LASTING,
     HandleKind,
     HandleName,
@@ -149,6 +151,8 @@ class IngestContext:
     """By pid, the handles of records that consents exclude in all their copies (`exclusions.excluded`)."""
     excluded_months: Mapping[bytes, Collection[Months]] = field(default_factory=dict)
     """By pid, the periods that consents exclude (`exclusions.excluded_months`)."""
+    consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
+    """By pid, the consents from which those two follow."""
 
     @property
     def month(self) -> int:
@@ -380,6 +384,8 @@ def prepare_part(
         _mark(handles, index, about, origin)
         _mark_file(handles, about, owners.of(item), origin)
         _link(handles, index, part.origins.links.of(item.resource), origin)
+        if item.resource_type == "Encounter" and origin.judges.bundle_labels(item):
+            handles.add("author", LABELLED_BUNDLE)
         if earlier is not None:
             handles.put(HandleName(earlier.batch_id, "author", revision_name(index, earlier, part.change)))
         sealed = Sealed.of(item.data, RecordRef(batch_id, index), origin, patient)

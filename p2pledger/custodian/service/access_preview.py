@@ -45,7 +45,7 @@ class AccessPreview:
         """Return the groups of a chart's records that the reader would be allowed to read. Raise Unavailable."""
         if self.safeguards.apply:
             chart = await trio.to_thread.run_sync(self._with_related, chart)
-        return await self._search(chart, cards)
+        return _without_needless_copies(await self._search(chart, cards), chart)
 
     async def in_doubt(
         self, chart: ChartIndex, cards: Sequence[ConsentCard], unknown: tuple[bytes, bytes]
@@ -109,6 +109,15 @@ class AccessPreview:
                 records = dict.fromkeys(self._first_versions.get(one, one) for one in request.records)
                 found[number] = structs.replace(request, records=tuple(records))
         return found
+
+
+def _without_needless_copies(groups: list[RecordGroup], chart: ChartIndex) -> list[RecordGroup]:
+    """Leave out the reduced copy of each stay that the reader may read whole."""
+    if not (copies := {place: one.original for place, one in enumerate(chart.entries) if one.original}):
+        return groups
+    allowed = {chart.entries[place].ref for group in groups for place in group.places}
+    rest = (structs.replace(one, places=tuple(x for x in one.places if copies.get(x) not in allowed)) for one in groups)
+    return [one for one in rest if one.places]
 
 
 def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:

@@ -122,9 +122,11 @@ class ChartLists:
             self._listed[reader, colleague, request.question] = stamp, _by_ref(allowed)
         leaves_related_types = self._custodian is None and _limits_classes(consents, purpose)
         reply = ChangedReply(allowed, stamp if is_lasting else terms, leaves_related_types, None, only_adds)
-        if allowed.parts:
+        if allowed.parts or (held.merged and judge.is_closed_by_merge(purpose)):
             merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
-            return structs.replace(reply, merged=tuple(merged))
+            reply = structs.replace(reply, merged=tuple(merged))
+        if allowed.parts:
+            return reply
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
@@ -230,6 +232,7 @@ class ChartLists:
             if not chart.entries:
                 parts = []
             elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
+                chart = replace(chart, entries=tuple(one for one in chart.entries if one.original is None))
                 sample = await self._parts(preview, replace(chart, entries=chart.entries[:1]))
                 parts = [structs.replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
             else:
@@ -319,12 +322,14 @@ class ChartLists:
             return ChartIndex(pid, pid, ()), []
         withheld = await trio.to_thread.run_sync(self._vault.withheld)
         chart = await trio.to_thread.run_sync(lambda: ChartIndex.of(manifests, with_earlier=with_earlier))
-        available = (
-            entry
+        available = {
+            entry.ref: entry
             for entry in chart.entries
             if str(entry.ref) not in withheld and not erased[entry.ref.batch_id].has(entry.ref.index)
-        )
-        return replace(chart, entries=tuple(available)), manifests
+        }
+        # A reduced copy goes with its original, as soon as that is superseded, withheld or erased.
+        entries = (one for one in available.values() if one.original is None or one.original in available)
+        return replace(chart, entries=tuple(entries)), manifests
 
     async def _committed_batches(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
         """Return the batches that are committed on the chain, and the erased records of each."""
@@ -393,7 +398,7 @@ def _allowed_part(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[byte
             AllowedRecord(
                 one.ref,
                 entry.resource_type,
-                entry.fhir_id,
+                entry.as_served().fhir_id,
                 entry.clinical_date,
                 one.month,
                 one.resource_class,

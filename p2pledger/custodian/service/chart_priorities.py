@@ -12,6 +12,7 @@ from threading import Lock
 
 from cachetools import LRUCache
 
+from p2pledger.fhir.bundle_links import SERVED_TYPES
 from p2pledger.fhir.clinical.alerts import ALERT_TYPES, alert_kind
 from p2pledger.fhir.clinical.documents import DocumentFacts, document_facts, places_to_read
 from p2pledger.fhir.clinical.elements import span_ms
@@ -111,8 +112,8 @@ def origins_of(manifests: Sequence[Manifest], refs: Sequence[RecordRef]) -> tupl
         sources, links = manifest.sources, manifest.links
         for entry in manifest.entries:
             if (ref := manifest.ref(entry.index)) in wanted:
-                own = tuple(links.get(entry.index, {}).items())
-                found.append(RecordOrigin(ref, sources.get(entry.index, ""), entry.resource_id, own))
+                own = tuple(x for x in links.get(entry.index, {}).items() if x[1].partition("/")[0] in SERVED_TYPES)
+                found.append(RecordOrigin(ref, sources.get(entry.index, ""), entry.as_served().resource_id, own))
     return tuple(found)
 
 

@@ -63,7 +63,7 @@ class ChartWholes:
 
     def _stored(self, manifest: Manifest) -> Iterator[_Stored]:
         addresses = manifest.links
-        for entry in manifest.entries:
+        for entry in (one for one in manifest.entries if one.original is None):
             with self._lock:
                 ties = self._ties.get(entry.object)
             if ties is None and (ties := self._read(manifest, entry, addresses.get(entry.index, {}))) is not None:
@@ -111,7 +111,9 @@ def _wholes(stored: Sequence[_Stored], manifests: Sequence[Manifest], excluded: 
 
     marks = graph.hidden_with(by_name, by_visit)
     _mark_possible_parts(stored, marks)
-    return {one.ref: frozenset(found) for one, found in zip(stored, marks, strict=True) if found}
+    wholes = {one.ref: found for one, found in zip(stored, marks, strict=True)}
+    wholes |= {copy: wholes[ref] | by_name(places[ref]) for copy, ref in lineage.originals.items() if ref in places}
+    return {ref: frozenset(found) for ref, found in wholes.items() if found}
 
 
 def _mark_possible_parts(stored: Sequence[_Stored], marks: Sequence[set[Whole]]) -> None:

@@ -30,6 +30,7 @@ from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.judge_requests import JudgeRequests
+from p2pledger.custodian.service.numbered_records import find_numbered
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.patient_notes import PatientNotes
 from p2pledger.custodian.service.patient_rights import RightsRequests
@@ -77,6 +78,7 @@ from p2pledger.vault.custodian_wire import (
     EndReply,
     Enrol,
     FindIdentifier,
+    FindNumbered,
     FindPerson,
     FindSharedIds,
     FindStaff,
@@ -98,6 +100,7 @@ from p2pledger.vault.custodian_wire import (
     NameHandles,
     NodeReply,
     OpenSummary,
+    PatchRecord,
     PersonReply,
     PrepareOpening,
     ProposalsReply,
@@ -112,6 +115,7 @@ from p2pledger.vault.custodian_wire import (
     SlipsReply,
     TakeFilePart,
     TakeIn,
+    TakenReply,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
 from p2pledger.vault.discovery_wire import (
@@ -200,9 +204,11 @@ class CustodianDispatcher:
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         label_files = LabelFiles(labels, tables, tables.local)
-        self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, label_files)
-        self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards, custodian)
+        self._intake = RecordIntake(
+            ledger, vault, replicas, custodian, self._people, label_files, wholes=self._lists.wholes
+        )
+        self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self.record_ids = RecordIds(tables, vault, self._lists)
         self._readers = ReaderDirectory(ledger)
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))
@@ -329,10 +335,8 @@ class CustodianDispatcher:
             case ListIdentifiers():
                 named = await trio.to_thread.run_sync(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
-            case TakeIn() | TakeFilePart():
-                return await (self._intake.take(request) if isinstance(request, TakeIn) else self._intake.part(request))
-            case ReviseRecord() | CorrectRecord():
-                return await self._intake.revise(request)
+            case TakeIn() | TakeFilePart() | ReviseRecord() | CorrectRecord() | PatchRecord() | FindNumbered():
+                return await self._handle_write(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
                 return await self._handle_staff(request)
             case KeepSlip():
@@ -447,6 +451,19 @@ class CustodianDispatcher:
         if patient.organisation != self._wallet.organisation:
             raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
         return PatientKeyReply(patient.did, patient.box)
+
+    async def _handle_write(
+        self, request: TakeIn | TakeFilePart | ReviseRecord | CorrectRecord | PatchRecord | FindNumbered
+    ) -> TakenReply:
+        match request:
+            case TakeIn():
+                return await self._intake.take(request)
+            case TakeFilePart():
+                return await self._intake.part(request)
+            case FindNumbered():
+                return await find_numbered(self._intake, self.filters.elements, request)
+            case _:
+                return await self._intake.revise(request)
 
     async def _handle_staff(self, request: Enrol | CheckStaffList | FindStaff | CosignEmergency) -> Answer:
         match request:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 import structlog
 import trio
+from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.times import instant
@@ -28,7 +29,10 @@ from p2pledger.custodian.ingest.seal import (
     prepare_part,
 )
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
-from p2pledger.custodian.service.intake_checks import check_new_documents, check_revised_document, corrected
+from p2pledger.custodian.ingest.stay_copies import StayCopies
+from p2pledger.custodian.service.chart_wholes import ChartWholes
+from p2pledger.custodian.service.intake_checks import check_new_documents, check_revised_document
+from p2pledger.custodian.service.next_versions import NextVersion, NextVersions
 from p2pledger.custodian.service.patient_index import PeopleTable, Person, identifiers_in
 from p2pledger.fhir.file_contents import part_ids, without_content
 from p2pledger.fhir.meta import with_meta
@@ -44,7 +48,15 @@ from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.version_history import Lineage
-from p2pledger.vault.custodian_wire import CorrectRecord, ReviseRecord, TakeFilePart, TakeIn, TakenRecord, TakenReply
+from p2pledger.vault.custodian_wire import (
+    CorrectRecord,
+    PatchRecord,
+    ReviseRecord,
+    TakeFilePart,
+    TakeIn,
+    TakenRecord,
+    TakenReply,
+)
 from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
@@ -76,6 +88,8 @@ class RecordIntake:
     labels: LabelFiles
     _slots: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
     _facts: FactCache = field(default_factory=FactCache)
+    wholes: ChartWholes | None = None
+    """The service's cache of links, if it has one."""
 
     async def take(self, request: TakeIn) -> TakenReply:
         """Ingest a request's records.
@@ -92,10 +106,12 @@ class RecordIntake:
             await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
+            for patient in patients.values():
+                await self._renew_copies(context, patient)
             await trio.to_thread.run_sync(self.people.enter_free, found.names)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
-    async def revise(self, request: ReviseRecord | CorrectRecord) -> TakenReply:
+    async def revise(self, request: ReviseRecord | CorrectRecord | PatchRecord) -> TakenReply:
         """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
         _, pid = request.patient
         async with self._slots, self._locked(pid):
@@ -103,23 +119,41 @@ class RecordIntake:
             context = await self._ingest_context(TakeIn(b"", (request.patient,)), [patient])
             if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
-            if isinstance(request, CorrectRecord):
-                (item,) = (await trio.to_thread.run_sync(_one_record, request.data, request.patient)).items
-                labeller = ChartLabeller(self.vault, context.judges, self._facts)
-                earlier, data = await trio.to_thread.run_sync(corrected, labeller, request, item)
-                if data is None:  # An earlier attempt may have stored this version without committing it.
-                    await self._commit(_PlannedBatches([earlier.batch_id]))
-                    return TakenReply((TakenRecord(pid, item.resource_type, item.resource.get("id"), earlier),))
-                request = ReviseRecord(data, request.patient, earlier)
-            dated = with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms()))
-            part = await trio.to_thread.run_sync(_one_record, dated, request.patient)
-            digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
-            part = replace(part, digest=digest, taken=[(0, request.earlier)])
-            found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
-            await self._relabel_heirs(found, context)
-            await trio.to_thread.run_sync(self._store, found)
-            await self._commit(found)
-            return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
+            labeller = ChartLabeller(self.vault, context.judges, self._facts)
+            versions = NextVersions(pid, context, labeller, self.wholes or ChartWholes(self.vault, can_decrypt=True))
+            ref, data = await trio.to_thread.run_sync(_next_version, versions, request)
+            if data is None:  # An earlier attempt may have stored this version without committing it.
+                await self._commit(_PlannedBatches([ref.batch_id]))
+            else:
+                ref = await self._store_revision(ReviseRecord(data, request.patient, ref), patient, context)
+            await self._renew_copies(context, patient)
+            (taken,) = (one for one in await trio.to_thread.run_sync(self._records, [ref.batch_id]) if one.ref == ref)
+            if isinstance(request, ReviseRecord):
+                ref = await trio.to_thread.run_sync(versions.readable, request.earlier, ref)
+            return TakenReply((structs.replace(taken, ref=ref),))
+
+    async def _store_revision(self, request: ReviseRecord, patient: Patient, context: IngestContext) -> RecordRef:
+        dated = with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms()))
+        part = await trio.to_thread.run_sync(_one_record, dated, request.patient)
+        digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
+        part = replace(part, digest=digest, taken=[(0, request.earlier)])
+        found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
+        await self._relabel_heirs(found, context)
+        await trio.to_thread.run_sync(self._store, found)
+        await self._commit(found)
+        return RecordRef(Bytes16(found.batches[0]), 0)
+
+    async def _renew_copies(self, context: IngestContext, patient: Patient) -> None:
+        if context.judges.is_narrow and context.tells_reasons:
+            copies = StayCopies(ChartLabeller(self.vault, context.judges, self._facts), self.replicas)
+            await copies.renew(self.ledger(), context, patient)
+
+    async def finish(self, pid: bytes, batches: Collection[bytes]) -> None:
+        """Finish any interrupted write of these batches, before their records are said to exist. Raises like `take`."""
+        async with self._slots, self._locked(pid):
+            await self._commit(_PlannedBatches(relied_on={*batches}))
+            patient = await self._patient(pid)
+            await self._renew_copies(await self._ingest_context(TakeIn(b"", ()), [patient]), patient)
 
     async def part(self, request: TakeFilePart) -> TakenReply:
         """Ingest one part of a large file. Raises like `take`."""
@@ -300,6 +334,16 @@ class RecordIntake:
             for manifest in map(self.vault.manifest, batches)
             for entry in manifest.entries
         )
+
+
+def _next_version(versions: NextVersions, request: ReviseRecord | CorrectRecord | PatchRecord) -> NextVersion:
+    if isinstance(request, PatchRecord):
+        return versions.patched(request)
+    with_meta(request.data)  # Refuses anything but a JSON object.
+    (item,) = _one_record(request.data, request.patient).items
+    if isinstance(request, CorrectRecord):
+        return versions.corrected(item, request.version)
+    return versions.revised(item, request.earlier)
 
 
 def _listing_part(charts: Charts, name: str) -> tuple[str, ChartPart, int]:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
+from p2pledger.gateway.labels.stays import is_stay, like_reduced
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
@@ -112,9 +113,16 @@ class PatientChart(Value, frozen=True):
             return Prediction(chart, requester, self.ordinary, hidden=hidden, warnings=warnings, lookup=lookup)
         kept = sorted(allowed)
         items, labels = [items[at] for at in kept], [labels[at] for at in kept]
+        if self.conceals_reduction(requester, lookup):
+            items = [*map(like_reduced, items)]
         return Prediction(
             replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings, lookup
         )
+
+    def conceals_reduction(self, requester: Requester, lookup: LabelLookup) -> bool:
+        """Return whether there are stays, and this reader must not be able to tell a reduced one from the others."""
+        may_reduce = lookup.is_narrow and requester.purpose != "BTG" and any(map(is_stay, lookup.items))
+        return may_reduce and not self.rules.opens_all_sensitive(requester)
 
     async def _judged(
         self, requester: Requester, items: Sequence[ExtractedResource], labels: Sequence[_Labels], lookup: LabelLookup

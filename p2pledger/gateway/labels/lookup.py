@@ -29,7 +29,6 @@ from p2pledger.fhir.inheritance import (
     RecordLinks,
     Step,
     links,
-    may_be_reason,
     steps_from_referrer,
     steps_from_target,
 )
@@ -191,6 +190,7 @@ class LabelLookup:
         self.may_lack_permitted = False
         """Whether that was a lookup of visits, which a permission for a stay needs in order to cover its wards."""
         self._labeller, self._policy, self._fetcher = labeller, labeller.policy, fetcher
+        self.is_narrow = self._policy.is_narrow
         self._answer: list[_Record] = []
         self._has_new_records = False
         self.reduced: dict[int, tuple[ExtractedResource, tuple[str, ...]]] = {}
@@ -262,8 +262,7 @@ class LabelLookup:
                 unresolved.add(record.key)
 
         def is_telling(allowed: set[Label], part: ExtractedResource) -> bool:
-            targets = (records[at].key for one in RecordLinks.of(part).references for at in graph.resolve(*one))
-            named = (found[key] for key in targets if may_be_reason(key[0]))
+            named = (found[records[at].key] for at in graph.reasons(RecordLinks.of(part).references))
             return not self._policy.own_labels(part, None)[0].union(*named) <= allowed
 
         for place, one in enumerate(self._answer):

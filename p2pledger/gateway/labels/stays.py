@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.reduced_stays import reduced, restored
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.editing import editable, edited
@@ -19,10 +20,30 @@ def reduce_stay(stay: ExtractedResource, is_telling: Callable[[ExtractedResource
     """Return a stay without what is telling. Each value is tested in an Encounter that has nothing else."""
     whole = editable(stay)
     rest = reduced(whole, lambda name, value: is_telling(edited({"resourceType": "Encounter", name: [value]})))
-    if rest == whole:
-        return stay
-    item = edited(rest)
-    return ReducedStay(stay.index, item.data, item.resource, stay.full_url, stay.around, original=stay)
+    return stay if rest == whole else _in_place_of(stay, edited(rest))
+
+
+def is_stay(item: ExtractedResource) -> bool:
+    """Return whether a record is an inpatient's or an emergency visit."""
+    return item.resource_type == "Encounter" and item.derived(RecordLinks.of).is_stay
+
+
+def like_reduced(item: ExtractedResource) -> ExtractedResource:
+    """Return a stay in a form that cannot be told from a reduced one, and any other record as it is.
+
+    A server that generates narratives gives one to every stay, so all lose it. It only repeats their data. They also
+    lose the server's layout of the JSON.
+    """
+    if not is_stay(item):
+        return item
+    rest = editable(item)
+    if isinstance(text := rest.get("text"), dict) and text.get("status") in ("generated", "extensions", "empty"):
+        del rest["text"]
+    return item if (new := edited(rest)).data == item.data else _in_place_of(as_stored(item), new)
+
+
+def _in_place_of(stay: ExtractedResource, rest: ExtractedResource) -> ReducedStay:
+    return ReducedStay(stay.index, rest.data, rest.resource, stay.full_url, stay.around, original=stay)
 
 
 def as_stored(item: ExtractedResource) -> ExtractedResource:

@@ -27,6 +27,7 @@ from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.labels.stays import like_reduced
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES, Interface
@@ -287,7 +288,8 @@ class MemberRequests:
             return records
         lookup = await self.labeller.begin(records[0].patient, stays, requester.purpose)
         await lookup.complete(range(len(stays)))
-        reduced = {name_of(stay): stay for stay, _ in lookup.reduced.values() if _hash(stay) in hashes}
+        forms = (*map(like_reduced, stays), *(stay for stay, _ in lookup.reduced.values()))
+        reduced = {name_of(stay): stay for stay in forms if _hash(stay) in hashes}
         return [replace(one, item=reduced.get(one.key, one.item)) for one in records]
 
     async def _allowed_request(self, search: AskRecords, part: OfferedPart) -> AccessRequest | None:

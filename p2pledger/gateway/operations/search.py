@@ -334,7 +334,7 @@ class SearchPages(Value, frozen=True):
             replace_field(one, key=f"{cursor.types[0]}/{sha256(one.item.data).hexdigest()}")
             for one in since.results(page.records, lambda one: one.item.resource)
         ]
-        return gate.select_granted(self.query, versions, part)
+        return gate.select_granted(self.query, versions, part).with_warnings(page.warnings)
 
     def _no_includes(self) -> IncludedRecords:
         return IncludedRecords(self.interface, self.records, self.query, self.urls.upstream)

@@ -25,7 +25,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
-from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter
+from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to, targets_in
 from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
@@ -45,6 +45,7 @@ from p2pledger.gateway.upstream.charts import (
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
+from p2pledger.gateway.upstream.notices import ONLY_LATEST
 from p2pledger.http.errors import RequestError
 from p2pledger.http.memory import separate_account
 
@@ -165,13 +166,21 @@ class OverlayReader:
             page = await self._read_shared(query, requester, records)
         else:
             owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
-            return await self._read_own(query, requester, kind, records if len(owners) == 1 else ())
+            return await self._read_own(
+                query, requester, kind, records if len(owners) == 1 else (), is_current=is_current
+            )
         if not page.records:
             await self.authoriser.not_found(requester, kind)
         return self._remember_targets(query, page)
 
     async def _read_own(
-        self, query: RecordQuery, requester: Requester | None, kind: str, records: Sequence[ChartRecord]
+        self,
+        query: RecordQuery,
+        requester: Requester | None,
+        kind: str,
+        records: Sequence[ChartRecord],
+        *,
+        is_current: bool = False,
     ) -> Page:
         """Return the versions that the reader may see of one patient's record."""
         patient = records[0].patient if records else ""
@@ -183,12 +192,23 @@ class OverlayReader:
             return self._remember_targets(query, gate.select_granted(query, own))
         prediction = await self.authoriser.predict_by_id(query, requester, patient, eligible)
         matches = _with_unique_keys((await self._matcher.in_chart(query, patient, prediction, records)).matches)
+        warnings = list[str]()
+        if not is_current and prediction.lookup and prediction.chart.conceals_reduction(requester, prediction.lookup):
+            matches, warnings = await self._only_latest(matches), [ONLY_LATEST]
 
         async def open_page(wanted: Sequence[Match], _: Sequence[Match]) -> Opened:
             places = [one.shares[0].place for one in wanted]
             return opened(wanted, {prediction: await self.authoriser.decide(query, patient, prediction, places)})
 
-        return self._remember_targets(query, _require_records(await gate.select(query, matches, WHOLE, open_page)))
+        page = _require_records(await gate.select(query, matches, WHOLE, open_page))
+        return self._remember_targets(query, page.with_warnings(warnings))
+
+    async def _only_latest(self, versions: Sequence[Match]) -> list[Match]:
+        """Return a stay's latest version. Two that look alike would tell that a hidden diagnosis was added."""
+        if not versions:
+            return []
+        latest, path = await self.upstream.read("Encounter", versions[0].item.resource["id"]), ["meta", "versionId"]
+        return [one for one in versions if [*values_at(one.item.resource, path)] == [*values_at(latest.resource, path)]]
 
     async def _read_shared(
         self, query: RecordQuery, requester: Requester | None, records: Sequence[ChartRecord]

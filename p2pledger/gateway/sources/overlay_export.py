@@ -251,7 +251,8 @@ class OverlayExport:
         if is_directory:
             targets = {"/".join(one) for item in shown.items for one in referred_to(item, self._upstream.base)}
             return [name_of(item) in targets for item in exported]
-        allowed = {name_of(one) for one in shown.items if as_stored(one) is one}  # The file cannot be reduced now.
+        # The file cannot be reduced now.
+        allowed = {name_of(one) for one in shown.items if as_stored(one).resource == one.resource}
         return [name in allowed for name in names]
 
     async def _still_public(self, items: Sequence[ExtractedResource]) -> list[bool]:

@@ -19,7 +19,7 @@ from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.search.ranking import date_text
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure import gate
-from p2pledger.gateway.disclosure.break_glass import refusal
+from p2pledger.gateway.disclosure.break_glass import refusal, refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -27,6 +27,7 @@ from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, request
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.files.content import FileSpace
+from p2pledger.gateway.labels.stays import like_reduced
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.matching import LocalSearch
@@ -135,6 +136,7 @@ class VaultReader:
     file_space: FileSpace = field(default_factory=FileSpace)
     _missing: dict[str, str] | None = None
     """During a read by id: why each custodian has failed to list a chart. There is no time to wait for one again."""
+    reduces_stays: Callable[[], bool] = bool
 
     @contextmanager
     def _one_read(self) -> Iterator["VaultReader"]:
@@ -453,7 +455,11 @@ class VaultReader:
         if not readable and _SOMEBODY_ELSE in missing.values():
             raise RequestError(DOUBTFUL)
         if not readable:
-            raise refusal(query, await self.directory.member(query.caller))
+            # An empty list names merged identities only if the merge is why it is empty.
+            is_closed = query.is_about(patient) and any(
+                self.sessions.merged(requester, vault.custodian, pid) for vault, pid in await self._charts(patient)
+            )
+            raise (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
         listed = (vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED))
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
@@ -658,9 +664,14 @@ class VaultReader:
                 if (one.ticket.pid, name) not in is_taken:
                     is_taken[one.ticket.pid, name] = await self._names_another_patient(one, name)
                 item = with_patient_id(item, name, owner) if is_taken[one.ticket.pid, name] else item
+            if item.resource_type == "Encounter" and self._conceals_reduction(requester):
+                item = like_reduced(item)
             (record,) = self._grant(requester, one).for_records([item], owner, [key])
             found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
         return found
+
+    def _conceals_reduction(self, requester: Requester) -> bool:
+        return requester.purpose not in ("BTG", *proxies.READING) and self.reduces_stays()
 
     def _grant(self, requester: Requester, one: Readable) -> Grant:
         """Return the grant of a record's access. Other custodians see their key releases on the chain."""

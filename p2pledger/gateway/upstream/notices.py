@@ -17,6 +17,7 @@ CLOSED_BY_MERGE = (
     "This answer may be incomplete: a merged chart is closed, because the patient has restricted a part of her other "
     "chart. She can reopen it. In an emergency, break the glass."
 )
+ONLY_LATEST = "Earlier versions of stays are shown only to readers who may see all sensitive records."
 _INCOMPLETE = frozenset(
     {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}
     | {"not-supported"}

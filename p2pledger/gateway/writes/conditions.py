@@ -59,16 +59,16 @@ CONDITIONS_MAX = 256
 _AT_ONCE = 16
 _FEW_LOCKS, _MANY_LOCKS_AT_ONCE = 16, 2
 """Each lock takes a file descriptor or a thread, so only two requests at a time may hold more than a few."""
-_CONDITIONAL_REFERENCE = re.compile(r"([A-Z][A-Za-z]+)\?(.*)", re.DOTALL)
+CONDITIONAL_REFERENCE = re.compile(r"([A-Z][A-Za-z]+)\?(.*)", re.DOTALL)
 _COMMON_FILTERS = ("_id", "_lastUpdated", "_profile", "_security", "_source", "_tag")
 _EMPTY = Fault(400, "invalid", "A condition needs at least one search parameter, and a value for each.")
-_TOO_MANY = Fault(
+TOO_MANY = Fault(
     400, "too-costly", f"One request can have at most {CONDITIONS_MAX} different conditions and conditional references."
 )
 _TANGLED = Fault(400, "invalid", "Two entries of this transaction have the same condition, or depend on each other's.")
-_AMBIGUOUS = Fault(412, "conflict", "Several records match a condition. Use a more specific query.")
-_NO_SEARCH = Fault(403, "forbidden", "A condition needs a search scope for its type. Nothing was stored.")
-_HIDDEN_MATCH = Fault(
+AMBIGUOUS = Fault(412, "conflict", "Several records match a condition. Use a more specific query.")
+NO_SEARCH = Fault(403, "forbidden", "A condition needs a search scope for its type. Nothing was stored.")
+HIDDEN_MATCH = Fault(
     409,
     "conflict",
     "The condition may match a record that you may not read, so nothing was stored. If this is one of the hospital's "
@@ -122,9 +122,9 @@ class ConditionLocks:
 
         They are taken in one order, so that no two requests block each other.
         """
-        conditions = sorted({_condition_of(one, bases) for one in requests if one.condition is not None})
+        conditions = sorted({condition_of(one, bases) for one in requests if one.condition is not None})
         if len(conditions) > CONDITIONS_MAX:
-            raise RequestError(_TOO_MANY)
+            raise RequestError(TOO_MANY)
         async with AsyncExitStack() as stack:
             if len(conditions) > _FEW_LOCKS:
                 await stack.enter_async_context(self._large_requests)
@@ -222,7 +222,7 @@ class Conditions:
             found = await self.stored.hidden_among(found)
         if found:
             self.stored.note(found[:1])
-            raise RequestError(_HIDDEN_MATCH)
+            raise RequestError(HIDDEN_MATCH)
 
     async def _require_readable(self, item: ExtractedResource, patient: str | None, *, is_new_patient: bool) -> None:
         """Refuse to create a record that its condition would not find, since every retry would create another one.
@@ -249,7 +249,7 @@ class Conditions:
         caller = self.query.caller
         self._require_searchable(kind)
         if not caller.scopes.cover(kind, "s"):
-            raise RequestError(_NO_SEARCH)
+            raise RequestError(NO_SEARCH)
         if caller.scopes.has_conditions:
             caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, "s"), is_listing=True))
         return replace(self.query, caller=caller, trail=self.query.trail.fork(), may_lease=True)
@@ -261,7 +261,7 @@ class Conditions:
     def _count_searches(self, count: int) -> None:
         self._searches += count
         if self._searches > CONDITIONS_MAX:
-            raise RequestError(_TOO_MANY)
+            raise RequestError(TOO_MANY)
 
     # The conditions of requests
 
@@ -318,13 +318,13 @@ class Conditions:
             found = await self._matches_for_source(*condition, patient)
             self.stored.note(found[:2])
             if len(found) > 1:
-                raise RequestError(_AMBIGUOUS)
+                raise RequestError(AMBIGUOUS)
             return next(iter(found), None)
         if patient in self._new_patients:
             return None
         page = await self.search(*condition, patient)
         if len(page.records) > 1:
-            raise RequestError(_AMBIGUOUS)
+            raise RequestError(AMBIGUOUS)
         if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
             raise RequestError(NO_UPSTREAM)
         return next(iter(page.items), None)
@@ -354,7 +354,7 @@ class Conditions:
             raise RequestError(_IN_ANOTHER_CHART)
 
     def _condition(self, request: WriteRequest) -> _Condition:
-        return _condition_of(request, self.records.upstream.bases)
+        return condition_of(request, self.records.upstream.bases)
 
     def _temporary_ids(self, request: WriteRequest) -> list[str]:
         """Return the entries that a request's condition refers to."""
@@ -392,7 +392,7 @@ class Conditions:
         if is_stored and b"?" in request.data:
             item = parse_resource(request.data, request.resource_type)
             for address in addresses_in(item.resource, "reference"):
-                if found := _CONDITIONAL_REFERENCE.fullmatch(address.removeprefix(f"{self.records.upstream.base}/")):
+                if found := CONDITIONAL_REFERENCE.fullmatch(address.removeprefix(f"{self.records.upstream.base}/")):
                     condition = self._condition(WriteRequest("PUT", found[1], condition=found[2]))
                     yield address, (condition, self._patient_of(item, found[1]))
 
@@ -417,7 +417,7 @@ def without_repeats(sent: Sequence[WriteRequest], bases: Sequence[str]) -> tuple
         if one.method == "POST" and one.condition is not None:
             resource = parse_resource(with_targets(one, renamed).data, one.resource_type).resource
             about = None if one.resource_type == "Patient" else subjects_of(resource).names
-            places[place] = at = first.setdefault((_condition_of(one, bases), about), place)
+            places[place] = at = first.setdefault((condition_of(one, bases), about), place)
             if at != place and one.full_url.startswith("urn:"):
                 if not kept[at].full_url.startswith("urn:"):
                     kept[at] = replace(kept[at], full_url=one.full_url)
@@ -430,7 +430,7 @@ def _may_be_new_patient(request: WriteRequest) -> bool:
     return request.resource_type == "Patient" and request.full_url.startswith("urn:uuid:") and not request.identifier
 
 
-def _condition_of(request: WriteRequest, bases: Sequence[str]) -> _Condition:
+def condition_of(request: WriteRequest, bases: Sequence[str]) -> _Condition:
     """Parse a condition. It has only filters, and none without a value, which a search would ignore."""
     kind = request.resource_type
     text = _relative(request.condition or "", bases).lstrip("/").removeprefix(f"{kind}?").lstrip("?")

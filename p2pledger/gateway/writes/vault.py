@@ -6,7 +6,8 @@ and no request can choose the id of an existing record.
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeVar
 
@@ -23,8 +24,11 @@ from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
+from p2pledger.gateway.editing import edited
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.binary import NO_FILES, Files
+from p2pledger.gateway.formats.patches import Patch
+from p2pledger.gateway.labels.stays import as_stored, with_hidden_parts
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of, with_references_moved
@@ -33,6 +37,7 @@ from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_ids import UNNAMED_VERSION, without_chart_in_links
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.authorship import as_written_by_patient
+from p2pledger.gateway.writes.conditions import ConditionLocks, with_targets, without_repeats
 from p2pledger.gateway.writes.documents import (
     DUPLICATE_DOCUMENT,
     NEEDS_DOCUMENT,
@@ -57,6 +62,7 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
 )
 from p2pledger.gateway.writes.transaction_entries import write_request
+from p2pledger.gateway.writes.vault_conditions import OLD_CUSTODIAN, VaultConditions
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import RecordSupersede
@@ -64,8 +70,9 @@ from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
+from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.json_text import read_members
-from p2pledger.vault.custodian_wire import ABOUT_ANOTHER_PERSON, SUBMITTED_BEFORE
+from p2pledger.vault.custodian_wire import ABOUT_ANOTHER_PERSON, BAD_PATCH, SUBMITTED_BEFORE, PatchRecord
 
 _TEMPORARY = re.compile(rb'"(urn:uuid:[0-9A-Za-z-]{1,64})"')
 T = TypeVar("T")
@@ -73,15 +80,9 @@ _MALFORMED = Fault(
     400, "invalid", "The body must be a resource of the type in the URL, or a transaction of new records."
 )
 _REFUSED = Fault(422, "invalid", "The vault refused these records. Each must be about a patient of this organisation.")
-_NO_CONDITIONS = Fault(
-    400,
-    "not-supported",
-    "Conditional writes are not supported for records in vaults. Search first; a repeated create stores nothing twice.",
-)
 _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
-_OLD_CUSTODIAN = Fault(405, "not-supported", "A source cannot update records until the vault service is upgraded.")
 _FILTERED_SCOPE = Fault(403, "forbidden", "To update a record in a vault, a source needs a scope without a filter.")
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _OTHER_PATIENT = Fault(400, "invalid", "The record is about another patient than the one whose chart is being changed.")
@@ -128,6 +129,16 @@ class _Entry(msgspec.Struct):
     request: _Request
     full_url: str = msgspec.field(default="", name="fullUrl")
 
+    @staticmethod
+    def of(create: WriteRequest) -> "_Entry":
+        return _Entry(
+            _read(dict[str, msgspec.Raw], create.data), _Request("POST", create.resource_type), create.full_url
+        )
+
+    def as_create(self) -> WriteRequest:
+        data, condition = msgspec.json.encode(self.resource), self.request.if_none_exist or None
+        return WriteRequest("POST", self.request.url, data=data, condition=condition, full_url=self.full_url)
+
 
 class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
     type: str
@@ -143,6 +154,8 @@ class _Update(NamedTuple):
     """The version that it replaces. A source gives only its versionId, which is empty for whichever is the latest."""
     has_kept_labels: bool = False
     is_repeat: bool = False
+    patch: bytes | None = None
+    """A source's patch, which the vault service applies. `item` then has only the record's type and id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +167,7 @@ class VaultWriter:
     versions: VersionSupport
     base: str | None = None
     """The gateway's base URL, which clients copy into references."""
+    locks: ConditionLocks | None = None
 
     async def offered(self, interface: Interface) -> Interface:
         """Return the interface, without updates unless the chain is known to support record versions."""
@@ -164,23 +178,46 @@ class VaultWriter:
 
     async def write(self, query: RecordQuery, request: WriteRequest, files: Files = NO_FILES) -> Stored:
         """Create, update or patch one record. Only an erasure removes one from a vault."""
-        kind, identifier = request.resource_type, request.identifier
         if request.method == "DELETE":
             raise RequestError(NO_METHOD)
         if files:
             raise RequestError(NEEDS_DOCUMENT)
-        if request.condition is not None:
-            raise RequestError(_NO_CONDITIONS)
-        if identifier is None:
-            return await self.create(query, kind, request.data)
-        if not await self.versions.is_supported():
-            raise RequestError(_NO_VERSIONS)
-        stored = await self._revise(query, await self._check_update(query, request))
-        return replace(stored, is_as_sent=request.method == "PUT")
+        async with self._conditions(query, [request]) as conditions:
+            plain = await conditions.with_patient(request)
+            if request.condition is not None:
+                plain, patient = await conditions.resolve(plain)
+                query = replace(query, chart=patient)
+            if plain.identifier is None:
+                stored = await self.create(query, plain.resource_type, plain.data)
+                return replace(stored, is_created_by_put=request.method == "PUT", is_as_sent=plain.is_as_sent)
+            if plain.method == "POST":
+                return Stored(plain.identifier, plain.match, is_new=False, chart=query.chart)
+            if not await self.versions.is_supported():
+                raise RequestError(_NO_VERSIONS)
+            update = await self._check_update(query, plain)
+            conditions.found.clear()  # The update is logged.
+            return replace(await self._revise(query, update), is_as_sent=plain.is_as_sent and plain.method == "PUT")
+
+    @asynccontextmanager
+    async def _conditions(self, query: RecordQuery, requests: Sequence[WriteRequest]) -> AsyncIterator[VaultConditions]:
+        """Hold the locks of these requests' conditions, and log the records that were found but not written."""
+        conditions = VaultConditions(self.directory, self.records, query, [self.base] if self.base else [])
+        async with self.locks.holding(requests, conditions.bases) if self.locks else nullcontext():
+            try:
+                yield conditions
+            finally:
+                await conditions.log_unwritten()
 
     async def _check_update(self, query: RecordQuery, request: WriteRequest) -> _Update:
         """Check an update or a patch. Anybody but a source must have read the record's latest version."""
-        if is_patch := request.method == "PATCH":
+        may_skip, chart = (
+            request.method == "PATCH" or request.condition is not None,
+            query.chart or query.caller.patient,
+        )
+        if request.method == "PATCH":
+            if query.is_source and chart and not Patch.parse(request.data).reads_values:
+                named = edited({"resourceType": request.resource_type, "id": request.identifier})
+                return _correction(query, named, chart, request.match)._replace(patch=request.data)
             query = await self._in_chart_of_version(query, request)
             _, request = await patched(self.records, query, request)
         identifier, match = str(request.identifier), request.match
@@ -205,13 +242,15 @@ class VaultWriter:
         if len(meant) != 1 or (match or meta_version(item)) in (None, "*"):
             raise RequestError(VERSION_CONFLICT)
         ((earlier, before),) = meant
+        if not query.caller.scopes.permit("u", before.resource):
+            raise RequestError(NO_SCOPE)
         if before.place == STORED_FILE:
             raise RequestError(_STORED_FILE)
         await self._require_visible(query, patient, checked_sources(item) - sources(before))
         new = next_version(before, item)
-        return _Update(
-            new, patient, earlier, new is not item, is_patch and is_same_content(before.resource, new.resource)
-        )
+        whole = with_hidden_parts(before, new)
+        is_repeat = may_skip and is_same_content(as_stored(before).resource, whole.resource)
+        return _Update(whole, patient, earlier, new is not item, is_repeat)
 
     async def _in_chart_of_version(self, query: RecordQuery, request: WriteRequest) -> RecordQuery:
         """Name the chart that a patch is certain to mean, as by its `If-Match`, unless the request names one itself."""
@@ -224,7 +263,7 @@ class VaultWriter:
         return replace(query, chart=chart)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
-        item, patient, earlier, has_kept_labels, _ = update
+        item, patient, earlier, has_kept_labels, *_ = update
         pid = await self.directory.pid(patient) if isinstance(earlier, str) else earlier.ticket.pid
         if pid is None or not query.is_about(patient):
             raise RequestError(NOT_FOUND)
@@ -236,8 +275,11 @@ class VaultWriter:
         return Stored(item.resource["id"], f'W/"{version}"', has_kept_labels=has_kept_labels, chart=patient)
 
     async def _store_version(self, update: _Update, pid: bytes) -> RecordRef:
-        custodian, earlier, patient = self.directory.custodian, update.earlier, (update.patient, pid)
+        custodian, earlier, patient = self.directory.custodian, update.earlier, (update.patient, Bytes16(pid))
         try:
+            if isinstance(earlier, str) and update.patch is not None:
+                name = update.item.resource_type, update.item.resource["id"]
+                return (await custodian.patch(PatchRecord(update.patch, patient, *name, earlier))).ref
             if isinstance(earlier, str):
                 return (await custodian.correct(update.item.data, patient, earlier)).ref
             if update.is_repeat:
@@ -245,13 +287,12 @@ class VaultWriter:
             return (await custodian.revise(update.item.data, patient, earlier.record.ref)).ref
         except Rejected as error:
             if isinstance(earlier, str) and error.code in (Code.E_NOT_FOUND, Code.E_FORMAT):
-                raise RequestError(NOT_FOUND if error.code is Code.E_NOT_FOUND else _OLD_CUSTODIAN) from error
+                raise RequestError(NOT_FOUND if error.code is Code.E_NOT_FOUND else OLD_CUSTODIAN) from error
             raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        resource = _read(dict[str, msgspec.Raw], data)
-        entry = _Entry(resource, _Request("POST", resource_type))
-        (((_, identifier), tag),) = (await self._ingest(query, [entry], data)).items()
+        entry = _Entry.of(WriteRequest("POST", resource_type, data=data))
+        (((_, identifier), tag),) = (await self._ingest(query, {0: entry}, data)).items()
         return Stored(identifier, tag)
 
     async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
@@ -263,16 +304,32 @@ class VaultWriter:
         new = [one for one in sent.entry if one.request.method == "POST"]
         if sent.type != "transaction" or not new:
             raise RequestError(_MALFORMED)
-        if any(one.request.if_none_exist for one in sent.entry):
-            raise RequestError(_NO_CONDITIONS)
         updates = await self._check_replaced(query, data) if len(new) < len(sent.entry) else []
-        stored = await self._ingest(query, new, await fingerprint(data, files), files)
-        created = ({"status": "201 Created", "location": "/".join(name)} for name in stored)
+        created = iter(await self._create_all(query, new, await fingerprint(data, files), files))
         tags = [str((await self._revise(query, one)).tag) for one in updates]
         updated = (
             {"status": "200 OK", "location": name_of(x.item), "etag": y} for x, y in zip(updates, tags, strict=True)
         )
         return [next(created if one.request.method == "POST" else updated) for one in sent.entry]
+
+    async def _create_all(
+        self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files
+    ) -> list[dict[str, str]]:
+        """Ingest the entries whose conditions match no record, and return each entry's status and location."""
+        requests = [one.as_create() for one in entries]
+        if any(one.condition is not None for one in requests):
+            _require_creatable(query, requests)
+        async with self._conditions(query, requests) as conditions:
+            requests, places = without_repeats([await conditions.with_patient(x) for x in requests], conditions.bases)
+            requests = [one if one.condition is None else (await conditions.resolve(one))[0] for one in requests]
+            names = {at: f"{one.resource_type}/{one.identifier}" for at, one in enumerate(requests) if one.identifier}
+            targets = {requests[at].full_url: name for at, name in names.items() if requests[at].full_url}
+            new = {at: _Entry.of(with_targets(one, targets)) for at, one in enumerate(requests) if at not in names}
+            if new:
+                names |= zip(new, map("/".join, await self._ingest(query, new, data, files)), strict=True)
+        return [
+            {"status": "200 OK" if new.pop(at, None) is None else "201 Created", "location": names[at]} for at in places
+        ]
 
     async def _check_replaced(self, query: RecordQuery, data: bytes) -> list[_Update]:
         """Check the entries of a transaction that create nothing. Each must update a document that is replaced."""
@@ -293,13 +350,17 @@ class VaultWriter:
         return [*updates.values()]
 
     async def _ingest(
-        self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files = NO_FILES
+        self, query: RecordQuery, placed: Mapping[int, _Entry], data: bytes, files: Files = NO_FILES
     ) -> dict[tuple[str, str], str | None]:
-        """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
+        """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before.
+
+        An id follows from the entry's place in its request, so a retry that skips an entry gives the others the same.
+        """
+        entries = [*placed.values()]
         if query.caller.is_patient:
             entries = [_Entry(as_written_by_patient(one.resource), one.request, one.full_url) for one in entries]
             data = b"patient:" + data  # Repeating a request of the hospital must not give her its records' ids.
-        names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
+        names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in placed.items()]
         bundle = self._relative(_with_new_ids(entries, names))
         try:
             items = extract_bundle(bundle)
@@ -383,6 +444,14 @@ class VaultWriter:
         return next(iter(owners))
 
 
+def _require_creatable(query: RecordQuery, requests: Sequence[WriteRequest]) -> None:
+    for one in requests:
+        if one.resource_type not in VAULT.types:
+            raise RequestError(_REFUSED)
+        if not query.caller.scopes.cover(one.resource_type, "c"):
+            raise RequestError(NO_SCOPE)
+
+
 def _correction(query: RecordQuery, item: ExtractedResource, patient: str, match: str | None) -> _Update:
     """Check a source's update as far as that is possible without the stored record."""
     require_whole(item)
@@ -406,6 +475,8 @@ def _client_error(error: Rejected) -> Exception:
     for detail, fault in ((ABOUT_ANOTHER_PERSON, OTHER_PERSON), (SUBMITTED_BEFORE, DUPLICATE_DOCUMENT)):
         if error.detail.endswith(detail):
             return RequestError(fault)
+    if reason := error.detail.partition(BAD_PATCH)[2]:
+        return RequestError(Fault(400, "invalid", reason))
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
         return RequestError(_REFUSED)
     return error

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NoReturn
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -23,7 +24,10 @@ from p2pledger.rules import two
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.test_record import BUNDLE, INGEST
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
+from tests.unit.client.chain import Chain
+from tests.unit.client.readers import Ward
 from tests.unit.custodian.test_heirs import DELIRIUM, VISIT, WARFARIN
+from tests.unit.gateway import test_stays
 
 pytestmark = pytest.mark.slow
 
@@ -232,3 +236,22 @@ def test_a_document_that_was_called_normal_by_mistake_can_be_restricted(town: To
     for label, status in (("N", 0), ("N", 4), ("psy", 0), ("N", 4)):
         run("record", "document", file, "--label", label, *given, expect=status)
     assert _present(town, patient) == [(b"%PDF-1.4", ("PSY", "r"))]
+
+
+def test_the_commands_keep_the_reduced_copy_of_a_stay_up_to_date(
+    town: Town, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    capsules = Ward(tmp_path, Chain(2), False).capsules  # The town has no threshold key.
+    monkeypatch.setattr(commit, "capsules_of", AsyncMock(return_value=capsules))
+    patient, home, file = town.enrol("patient.wallet", "patient"), town.as_organisation(), tmp_path / "stay.ndjson"
+    file.write_text("\n".join(map(json.dumps, (test_stays.TELLING, test_stays.DELIRIUM))))
+    (town.home() / "labels").mkdir()
+    settings = town.home() / "labels" / "settings.toml"
+    settings.write_text('inheritance = "narrow"')
+    run("record", "ingest", file, "--patient", patient, *home)
+    assert "reduced copy" not in run("record", "relabel", *home).stderr
+    for rule in ("standard", "narrow"):
+        settings.write_text(f'inheritance = "{rule}"')
+        assert "1 stay needs a new reduced copy" in run("record", "relabel", *home).stderr
+        assert "1 stay has a new reduced copy" in run("record", "relabel", "--renew", *home).stderr
+    assert "1 stay has a new reduced copy" in run("record", "reseal", "--all", *home).stderr

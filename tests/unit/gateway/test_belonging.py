@@ -1,5 +1,7 @@
 """The table in docs/consents.md of what is hidden with a visit or a record, on a FHIR server and in a vault."""
 
+import json
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -9,6 +11,8 @@ import httpx2
 import pytest
 
 from p2pledger.custodian.service.access_preview import AccessPreview
+from p2pledger.gateway.editing import edited
+from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.errors import Code
@@ -17,7 +21,7 @@ from tests.consents import data, deny, permit
 from tests.unit.client.readers import CUSTODIAN
 from tests.unit.gateway.place import Place, about_ann, observation
 from tests.unit.gateway.test_upstream_consents import grant, to
-from tests.unit.gateway.vaults import VaultPlace, vault_place
+from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
 from tests.unit.health.world import DAY_MS, PATIENT, PID
 
 pytestmark = pytest.mark.slow
@@ -43,6 +47,16 @@ def replaces(name: str) -> list[dict[str, Any]]:
 def shown(answer: httpx2.Response) -> set[str]:
     assert answer.status_code == 200, answer.text
     return {one["resource"]["id"] for one in answer.json().get("entry", ()) if one["search"]["mode"] == "match"}
+
+
+def with_first_version(resource: dict[str, Any]) -> AbstractContextManager[object]:
+    """Serve this as version 1, because the test's FHIR server keeps no earlier versions."""
+    read = Upstream.read
+
+    async def versioned(upstream: Upstream, *path: str) -> object:
+        return edited(resource) if path[2:] == ("_history", "1") else await read(upstream, *path)
+
+    return patch.object(Upstream, "read", versioned)
 
 
 OLD, TODAY = to("Encounter/old"), to("Encounter/today")
@@ -98,12 +112,16 @@ each_exclusion = pytest.mark.parametrize(
 )
 
 
-def restrict(place: VaultPlace, excluded: str) -> None:
+def restrict(place: VaultPlace, excluded: str, kind: str = "") -> None:
+    handles = names_of(CUSTODIAN, PID, [*place.hospital.ward.vault.chart(PID)]).handles
+    kind = kind or {"Encounter": "encounter", "Practitioner": "author"}.get(excluded.partition("/")[0], "record")
+    unclear = {"encounter": ["Encounter/?"], "author": ["?"]}.get(kind, [])
+    named: dict[str, Any] = {f"{kind}s": tuple(handles[f"{kind}/{one}"] for one in (excluded, *unclear))}
+    restrict_part(place, ChartPart(**named))
+
+
+def restrict_part(place: VaultPlace, part: ChartPart) -> None:
     ward = place.hospital.ward
-    handles = names_of(CUSTODIAN, PID, [*ward.vault.chart(PID)]).handles
-    part = ChartPart(records=(handles[f"record/{excluded}"],))
-    if excluded.startswith("Encounter/"):
-        part = ChartPart(encounters=(handles[f"encounter/{excluded}"], handles["encounter/Encounter/?"]))
     now_ms = ward.chain.now_ms
     assert (
         ward.chain.submit(PATIENT, Restrict(b"r" * 16, PID, "patient", now_ms, now_ms + DAY_MS, parts=(part,)))
@@ -136,13 +154,25 @@ async def test_in_a_vault(tmp_path: Path, excluded: str, hidden: list[dict[str, 
         assert IN_DOUBT not in answer.text
 
 
+async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) -> None:
+    entries = [{"fullUrl": f"{one['resourceType']}/{one['id']}", "resource": one} for one in CHART]
+    text = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries})
+    for serial, one in enumerate(entries):
+        text = text.replace(f'"{one["fullUrl"]}"', f'"urn:uuid:{serial}"')
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.custodian.take_in(text.encode(), [ANN])
+        restrict(place, "Encounter/old")
+        assert shown(await place.ask("GET", "Patient/ann/$everything")) == {"today", *(one["id"] for one in OTHERS)}
+
+
 async def test_an_earlier_version_is_hidden_with_the_visit_that_a_later_one_names(place: Place) -> None:
     place.patient("ann", *VISITS, observation("result", meta={"versionId": "1"}))
     await grant(place, permit(deny(**data("related", "Encounter/old"))))
     assert (await place.get("Observation/result/_history/1")).status_code == 200
     place.behind.put(record("Observation/result", encounter=OLD, meta={"versionId": "2"}))
     for path in ("_history/1", "_history"):
-        assert (await place.get(f"Observation/result/{path}")).status_code == 404
+        with with_first_version(record("Observation/result", meta={"versionId": "1"})):
+            assert (await place.get(f"Observation/result/{path}")).status_code == 404
 
 
 @pytest.mark.parametrize(

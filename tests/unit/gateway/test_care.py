@@ -3,21 +3,33 @@
 Each case is a ward. Its generator notes which visit it has made each record for, however the two are linked.
 """
 
-from collections.abc import AsyncIterator
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import httpx2
 import pytest
 
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.primitives.errors import Code
 from tests.consents import consent, data, deny, labels, permit
+from tests.unit.client.readers import CUSTODIAN
+from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.enrolling import Hospital, hospital_in
-from tests.unit.gateway.place import Place
+from tests.unit.gateway.test_belonging import restrict
 from tests.unit.gateway.test_consents import asked, sign
+from tests.unit.gateway.vaults import SYSTEM, VaultPlace, vault_place
+from tests.unit.health.world import BERG, PID
 
 Resource = dict[str, Any]
+Get = Callable[[str], Awaitable[httpx2.Response]]
 _DIAGNOSES = ("K35.8", "F05.9", "F03", "F32.9", "F41.1", "F10.2", "B20")
 _TYPES = ("Encounter", "Condition", "Flag", "Task", "DiagnosticReport", "Observation")
 _WARD_LIST = "Encounter?location=Location/ward&status=in-progress"
@@ -60,16 +72,16 @@ class _Answer:
     is_incomplete: bool
 
 
-async def _search(place: Place, search: str) -> _Answer:
-    reply = await place.get(search)
+async def _search(get: Get, search: str) -> _Answer:
+    reply = await get(search)
     assert reply.status_code == 200, reply.text
     found = [one["resource"] for one in reply.json().get("entry", ())]
     has_warning = any(issue["severity"] == "warning" for one in found for issue in one.get("issue", ()))
     return _Answer({one["id"]: one for one in found if "issue" not in one}, has_warning)
 
 
-async def _chart(place: Place, patient: str) -> list[_Answer]:
-    return [await _search(place, f"{kind}?patient={patient}") for kind in _TYPES]
+async def _chart(get: Get, patient: str) -> list[_Answer]:
+    return [await _search(get, f"{kind}?patient={patient}") for kind in _TYPES]
 
 
 def _check_losses(before: _Answer, after: _Answer) -> None:
@@ -95,7 +107,7 @@ async def test_privacy_costs_only_the_care_that_she_chose(hospital: Hospital, se
         place.behind.put(record)
 
     # An inpatient of an ordinary ward who has restricted nothing is on its list, with his flags and tasks.
-    ward, charts = await _search(place, _WARD_LIST), {one: await _chart(place, one) for one in patients}
+    ward, charts = await _search(place.get, _WARD_LIST), {one: await _chart(place.get, one) for one in patients}
     assert not any(one.is_incomplete for one in (ward, *charts["ann"]))
     assert ward.records.keys() == {f"{one}-Encounter" for one in patients}
     for patient, chart in charts.items():
@@ -106,15 +118,60 @@ async def test_privacy_costs_only_the_care_that_she_chose(hospital: Hospital, se
         place, "POST", "Consent", consent(permit(deny(**data("related", "Encounter/old-Encounter")), **labels("N")))
     )
     await sign(place, "ann", made.json()["id"])
-    for before, after in zip(charts["ann"], await _chart(place, "ann"), strict=True):
+    for before, after in zip(charts["ann"], await _chart(place.get, "ann"), strict=True):
         _check_losses(before, after)
-    assert await _search(place, _WARD_LIST) == ward
+    assert await _search(place.get, _WARD_LIST) == ward
     assert "closes the other chart" in (await hospital.directory("merge", "Patient/ann", "Patient/arrival")).stderr
-    for before, after in zip(charts["arrival"], await _chart(place, "ann"), strict=True):
+    for before, after in zip(charts["arrival"], await _chart(place.get, "ann"), strict=True):
         _check_losses(before, after)
-    _check_losses(ward, later := await _search(place, _WARD_LIST))
+    _check_losses(ward, later := await _search(place.get, _WARD_LIST))
     assert "merged" in (await place.get("Flag?patient=arrival")).text
 
     # One patient's choice changes no answer about another.
     assert later.records["ben-Encounter"] == ward.records["ben-Encounter"]
-    assert await _chart(place, "ben") == charts["ben"]
+    assert await _chart(place.get, "ben") == charts["ben"]
+
+    # The desk reopens the closed chart, and her visit stays hidden.
+    assert "reopens the chart" in (await hospital.directory("separate", "Patient/ann", "Patient/arrival")).stderr
+    assert await _chart(place.get, "arrival") == charts["arrival"]
+    assert "old-Encounter" not in (await _search(place.get, "Encounter?patient=ann")).records
+
+
+async def _admit(place: VaultPlace, folder: Path, patient: str, records: list[Resource]) -> None:
+    chain, pid = place.hospital.ward.chain, id16(patient)
+    chain.register(patient, "patient", BERG, "Berg")
+    PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, patient): Person(id16("Berg"), pid)})
+    terms = chain.consent(consent_id=id16(f"of {patient}"), pid=pid, compartments=None, labels=(), actor_commits=())
+    assert chain.submit(key(patient), terms) == Code.OK
+    chain.tick()
+    for some in (records[:3], records[3:]):
+        bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in some]}
+        await place.custodian.take_in(json.dumps(bundle).encode(), [(patient, pid)])
+
+
+@pytest.mark.parametrize("seed", _SEEDS[1:16])
+async def test_the_same_holds_in_a_vault(tmp_path: Path, seed: int) -> None:
+    """A vault is searched chart by chart, and its labels must not depend on the order in which records arrive."""
+    (tmp_path / DEFAULTS).write_bytes(NEW_DEFAULTS)
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        random, get, chain = Random(seed), partial(place.ask, "GET"), place.hospital.ward.chain
+        await place.take(*_visit(random, "ann", "old", "finished"), *_visit(random, "ann", "ann", "in-progress"))
+        for patient in ("ben", "arrival"):
+            await _admit(place, tmp_path, patient, random.sample(_visit(random, patient, patient, "in-progress"), 6))
+        charts = {one: await _chart(get, one) for one in ("ann", "ben", "arrival")}
+        for patient, chart in charts.items():
+            assert not any(one.is_incomplete for one in chart)
+            assert (await _search(get, f"{_WARD_LIST}&patient={patient}")).records.keys() == {f"{patient}-Encounter"}
+            assert {f"{patient}-Flag", f"{patient}-Task"} <= {name for one in chart for name in one.records}
+
+        restrict(place, "Encounter/old-Encounter")
+        for before, after in zip(charts["ann"], await _chart(get, "ann"), strict=True):
+            _check_losses(before, after)
+        chain.nonces[BERG.public] = max(nonce for _, nonce in chain.receipts)  # The vault service has used this key.
+        assert chain.submit(BERG, PatientMerge(PID, id16("arrival"))) == Code.OK
+        chain.tick()
+        for before, after in zip(charts["arrival"], await _chart(get, "ann"), strict=True):
+            _check_losses(before, after)
+        assert "merged" in (await get("Flag?patient=arrival")).text
+
+        assert await _chart(get, "ben") == charts["ben"]

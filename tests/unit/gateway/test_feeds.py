@@ -174,3 +174,37 @@ async def test_a_source_corrects_a_hidden_record_in_a_vault_and_it_stays_hidden(
         place.hospital.ward.chain.tick()
         found = await place.ask("GET", "Observation?patient=ann")
         assert (ids(found), found.json()["entry"][0]["resource"]["valueString"]) == (["open"], "71 kg")
+
+
+async def test_a_condition_in_a_vault_finds_a_record_by_its_number_and_reveals_no_content(tmp_path):
+    async with vault_place(tmp_path, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        seven, visit = finding("k", identifier=[{"value": "7"}]), numbered("Encounter", "V", **ANN)
+        await place.take(seven | HIV, *(finding(name, identifier=[{"value": "2"}]) for name in "ab"))
+        feed, path = ("feed", "system/*.cu"), "Observation?patient=ann&identifier="
+        for status, *message in (
+            (409, "PUT", f"{path}7", seven),
+            (409, "PATCH", f"{path}7", AMEND),
+            (400, "PUT", f"{path}8", seven, *feed),
+            (400, "PUT", f"{path}7&status=final", seven, *feed),
+            (400, "PUT", "Observation?patient=ben&identifier=7", seven, *feed),
+            (400, "PATCH", "Observation?identifier=7", AMEND, *feed),
+            (400, "PATCH", f"{path}7", [{"op": "add", "path": "/valueBoolean", "value": True}], *feed),
+            (400, "PATCH", f"{path}7", [{"op": "add", "path": "/id", "value": "a"}], *feed),
+            (422, "PATCH", f"{path}7", [{"op": "add", "path": "/subject", "value": to("Patient/ben")}], *feed),
+            (404, "PATCH", f"{path}7", [{"op": "test", "path": "/status", "value": "final"}], "feed", "system/*.cruds"),
+            (404, "PATCH", f"{path}8", AMEND, *feed),
+            (412, "PATCH", f"{path}2", AMEND, *feed),
+            (200, "PATCH", f"{path}7", [{"op": "remove", "path": "/meta/security"}, *AMEND], *feed),
+        ):
+            answer = await place.ask(*message, **{"Purpose-Of-Use": "TREAT"})
+            assert (answer.status_code, "70 kg" in answer.text) == (status, False), (message, answer.text)
+        sent = bundle(
+            *[("POST", "Encounter", visit)] * 2, ("POST", "Observation", finding("x", encounter=to("urn:uuid:1")))
+        )
+        for entry in sent["entry"][:2]:
+            entry["request"]["ifNoneExist"] = "identifier=V"
+        first, again = [responses(await place.ask("POST", "", sent, *feed)) for _ in range(2)]
+        assert [status for status, _ in first] == ["201", "200", "201"] and again == [first[1], *first[1:]]
+        assert len(ids(await place.ask("GET", "Observation?patient=ann"))) == 3
+        assert (await place.ask("GET", first[2][1])).json()["encounter"] == to(first[0][1])

@@ -11,10 +11,11 @@ import pytest
 from p2pledger.custodian.hospital_rules import combined_labels
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.gateway.upstream.notices import ONLY_LATEST
 from tests.consents import data, deny, labels, permit
 from tests.unit.gateway.next_door import next_door
 from tests.unit.gateway.place import Place, place_in
-from tests.unit.gateway.test_belonging import record, shown
+from tests.unit.gateway.test_belonging import record, shown, with_first_version
 from tests.unit.gateway.test_bulk_data import manifest_of
 from tests.unit.gateway.test_export import fetch
 from tests.unit.gateway.test_upstream_consents import grant, to
@@ -80,10 +81,28 @@ async def test_only_a_stay_on_an_ordinary_ward_is_shown(ward: Place) -> None:
 async def test_the_stay_looks_as_if_it_never_had_the_diagnosis(ward: Place) -> None:
     for path in ("Encounter/stay", "Encounter/stay/_history/1"):
         assert (await ward.get(path)).json() == STAY
-    for path in ("Encounter?status=in-progress", "Encounter?patient=ann", "Encounter/stay/_history"):
+    for path in ("Encounter?status=in-progress", "Encounter?patient=ann"):
         assert [one["resource"] for one in (await ward.get(path)).json()["entry"]] == [STAY]
     (file,) = (await manifest_of(ward, "Patient/ann/$export?_type=Encounter"))["output"]
     assert (await fetch(ward, file["url"])).json() == STAY
+
+
+async def test_neither_narrative_nor_history_tells_it_from_another_stay(ward: Place) -> None:
+    for name, stay in (("stay", TELLING), ("other", STAY | {"text": TELLING["text"]})):
+        ward.behind.put(stay | (own := {"id": name, "meta": {"versionId": "2"}}))
+        history = await ward.get(f"Encounter/{name}/_history")
+        assert [x["resource"] for x in history.json()["entry"] if "issue" not in x["resource"]] == [STAY | own]
+        assert ONLY_LATEST in history.text
+        with with_first_version(stay | {"id": name}):
+            assert (await ward.get(f"Encounter/{name}/_history/1")).status_code == 404
+    await grant(ward, permit(**labels("N")))
+    async with next_door(ward) as door:
+        door.knows("ann")
+        assert shown(answer := await door.get("Encounter?patient=ann")) == {"stay", "other"}
+        assert "Confused" not in answer.text
+    await grant(ward, permit())
+    with with_first_version(TELLING):
+        assert (await ward.get("Encounter/stay/_history/1")).json() == TELLING
 
 
 async def test_another_member_gets_the_same_stay_and_is_told_of_doubt(ward: Place) -> None:
@@ -126,8 +145,9 @@ async def test_a_vault_shows_the_same_in_any_order_of_arrival(tmp_path: Path, or
     (tmp_path / DEFAULTS).write_bytes(NEW_DEFAULTS)
     async with vault_place(tmp_path, 4, sample=False) as place:
         for step in order:
-            await place.take(*([STAY], [DELIRIUM], [*CARE, *PAPERS])[step])
+            await place.take(*([TELLING if order[0] < order[2] else STAY], [DELIRIUM], [*CARE, *PAPERS])[step])
         assert shown(await place.ask("GET", EVERYTHING)) == VISIBLE
+        assert (await place.ask("GET", "Encounter/stay")).json() | {"meta": STAY["meta"]} == STAY
 
 
 @pytest.mark.parametrize("rule", ["standard", "wide"])

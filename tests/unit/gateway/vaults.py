@@ -12,6 +12,7 @@ import trio
 from prometheus_client import CollectorRegistry
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.ingest.label_settings import DEFAULTS
 from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
@@ -40,6 +41,7 @@ from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.conditions import ConditionLocks
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import Provider
@@ -123,9 +125,12 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         stores = Stores(Store(Location(folder / "gateway.db", journal="wal"), keys.store_keys(), now_s))
         decisions = Decisions(ledgers, Journal(stores), ledger.nodes[0])
         reading = VaultReader(
-            [VaultCustodian(custodian, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
+            [VaultCustodian(custodian, "Berg", SYSTEM)],
+            directory,
+            VaultSessions(chain.chain, ledgers, decisions),
+            reduces_stays=(folder / DEFAULTS).exists,
         )
-        changes = VaultWriter(directory, reading, VersionSupport(ledger))
+        changes = VaultWriter(directory, reading, VersionSupport(ledger), locks=ConditionLocks(stores.main.locks))
         urls, details = BaseUrls(base, None), DetailQueue(stores, custodian)
         exports = Exports(ExportStore(stores.main, folder), reading, nursery, now_s)
         reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)

@@ -60,9 +60,11 @@ def page_reply(urls: BaseUrls, page: ReleasedPage) -> HttpReply:
             ),
         ]
     links = [("self", page.own_url), ("next", page.next_url), ("previous", page.previous_url)]
+    # A history has no place for an OperationOutcome among its entries.
+    notices = [_BY_CONSENT | {"code": "incomplete", "display": one} for one in released.warnings if page.is_history]
     head = {
         "resourceType": "Bundle",
-        "meta": {"tag": [_BY_CONSENT, *tags_of(released), *[_LIST_NOTICE] * page.is_list]},
+        "meta": {"tag": [_BY_CONSENT, *tags_of(released), *[_LIST_NOTICE] * page.is_list, *notices]},
         "type": "history" if page.is_history else "searchset",
         **({} if released.total is None else {"total": released.total}),
         "link": [{"relation": relation, "url": url} for relation, url in links if url],

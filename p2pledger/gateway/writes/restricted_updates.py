@@ -1,0 +1,33 @@
+"""Keep an update in overlay mode from taking a record out of the patient's restrictions, whoever writes it."""
+
+from p2pledger.fhir.kept_protection import keep_restrictions, may_lift_restriction
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure.authoriser import Authoriser
+from p2pledger.gateway.editing import editable, edited
+from p2pledger.gateway.errors import NO_UPSTREAM
+from p2pledger.gateway.writes.stored import MALFORMED
+from p2pledger.http.errors import RequestError
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.wholes import restricted, restricts_by_origin
+
+
+async def with_restrictions(
+    authoriser: Authoriser, patient: str, earlier: ExtractedResource, sent: ExtractedResource
+) -> ExtractedResource:
+    """Return the record to store in place of `earlier`. Raises RequestError or Unavailable."""
+    directory = authoriser.directory
+    if not may_lift_restriction(earlier.resource, sent.resource) or (pid := await directory.pid(patient)) is None:
+        return sent
+    chart = await directory.chart(pid)
+    if not restricts_by_origin(chart.all_scopes):
+        return sent
+    lookup = await authoriser.labeller.begin(patient, [earlier], "")
+    index = await directory.index(pid, [earlier], chart.scopes, [("N",)], lookup)
+    if lookup.has_failed:
+        raise RequestError(NO_UPSTREAM, "the visit of a record that is to be updated could not be looked up")
+    (entry,), new = directory.handles.without_doubt(index).entries, editable(sent)
+    try:
+        keep_restrictions(editable(earlier), new, restricted(chart.all_scopes, entry.wholes, entry.authors))
+    except InvalidInput as error:
+        raise RequestError(MALFORMED) from error
+    return sent if new == editable(sent) else edited(new)

@@ -1,0 +1,155 @@
+"""Resolve conditional writes and references in a vault. A condition names a record by its identifier, in one chart.
+
+The vault service matches all records. As in `conditions`, only a declared source may rely on one that it cannot read.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from p2pledger.fhir.subjects import subjects_of
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import Change
+from p2pledger.gateway.editing import editable, edited
+from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.gateway.search.paging import Parameters
+from p2pledger.gateway.search.references import addresses_in
+from p2pledger.gateway.sources.vault import VaultReader
+from p2pledger.gateway.sources.vault_sessions import version_id
+from p2pledger.gateway.writes.conditions import (
+    AMBIGUOUS,
+    CONDITIONAL_REFERENCE,
+    CONDITIONS_MAX,
+    HIDDEN_MATCH,
+    NO_SEARCH,
+    TOO_MANY,
+    condition_of,
+    with_targets,
+)
+from p2pledger.gateway.writes.own_condition import not_met, require_met
+from p2pledger.gateway.writes.stored import MALFORMED, VERSION_CONFLICT, WriteRequest, meta_version, parse_resource
+from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.custodian_wire import TakenRecord
+
+OLD_CUSTODIAN = Fault(405, "not-supported", "This write needs a newer vault service, with the extra 'gateway'.")
+_BY_NUMBER = ("patient.identifier", "patient:identifier", "subject.identifier", "subject:identifier")
+_UNSUPPORTED = Fault(
+    400,
+    "not-supported",
+    "In a vault, a condition takes 'identifier', and nothing else but 'patient'. The condition of a patch needs both.",
+)
+_NOT_UPDATABLE = Fault(
+    409, "conflict", "The matching record is in a merged chart, or was ingested without an id. Nothing was stored."
+)
+
+
+@dataclass(slots=True)
+class VaultConditions:
+    """Resolves the conditions of one request. All methods raise RequestError, Unavailable or PeerFault."""
+
+    directory: MemberDirectory
+    records: VaultReader
+    query: RecordQuery
+    bases: Sequence[str]
+    found: list[TakenRecord] = field(default_factory=list)
+    """The records whose existence the answer may reveal."""
+    _patients: dict[str, str | None] = field(default_factory=dict)
+
+    async def with_patient(self, request: WriteRequest) -> WriteRequest:
+        """Resolve `Patient?identifier=…` in a record. A vault follows any other conditional reference as it stands."""
+        if request.method == "PATCH" or b"Patient?" not in request.data:
+            return request
+        targets = dict[str, str]()
+        for address in addresses_in(parse_resource(request.data, request.resource_type).resource, "reference"):
+            if (found := CONDITIONAL_REFERENCE.fullmatch(address)) and found[1] == "Patient":
+                (name, value), *others = condition_of(WriteRequest("PUT", "Patient", condition=found[2]), self.bases)[1]
+                if name == "identifier" and not others and (patient := await self._patient_with(value)):
+                    targets[address] = f"Patient/{patient}"
+        return with_targets(request, targets)
+
+    async def resolve(self, request: WriteRequest) -> tuple[WriteRequest, str]:
+        """Return the request as `Conditions.resolve` does, and its patient."""
+        kind, parameters = condition_of(request, self.bases)
+        item = None if request.method == "PATCH" else parse_resource(request.data, kind)
+        numbers = [pair for pair in parameters if pair[0] == "identifier"]
+        owners = set[str]() if item is None else {*subjects_of(item.resource).names}
+        owners |= await self._named([pair for pair in parameters if pair[0] != "identifier"])
+        if not numbers or not owners:
+            raise RequestError(_UNSUPPORTED)
+        if len(owners) > 1:
+            raise not_met("patient")
+        patient = owners.pop()
+        if item is not None:
+            require_met(item.resource, numbers)
+        if (match := await self._match(kind, numbers, patient)) is None:
+            return self._as_create(request), patient
+        identifier, tag = match
+        if request.method == "POST":
+            return replace(request, identifier=identifier, match=tag), patient
+        if item is not None and item.resource.get("id", identifier) != identifier:
+            raise RequestError(MALFORMED)
+        data = request.data if item is None else edited({**editable(item), "id": identifier}).data
+        is_stated = request.match is not None or (item is not None and meta_version(item) is not None)
+        return replace(request, identifier=identifier, data=data, match=request.match if is_stated else tag), patient
+
+    async def log_unwritten(self) -> None:
+        """Log a refused write of each record that was found, so that nobody can probe a chart unseen."""
+        names = dict.fromkeys((one.pid, f"{one.resource_type}/{one.resource_id}") for one in self.found)
+        self.found.clear()
+        if changes := [Change(pid, "update", name, result="refused") for pid, name in names]:
+            async with self.query.trail.fork().writing(changes):
+                pass
+
+    def _as_create(self, request: WriteRequest) -> WriteRequest:
+        if request.method == "PATCH":
+            raise RequestError(NOT_FOUND)
+        if not self.query.caller.scopes.cover(request.resource_type, "c"):
+            raise RequestError(NO_SCOPE)
+        if request.match is not None:
+            raise RequestError(VERSION_CONFLICT)
+        return replace(request, method="POST")
+
+    async def _match(self, kind: str, numbers: Parameters, patient: str) -> tuple[str, str] | None:
+        """Return the id and ETag of the one record with these identifiers."""
+        query = self.query
+        if not query.is_source and not query.caller.scopes.cover(kind, "s"):
+            raise RequestError(NO_SEARCH)
+        LocalSearch.of(kind, numbers)  # Refuses a type that has no identifiers.
+        if not query.is_about(patient) or (pid := await self.directory.pid(patient)) is None:
+            raise RequestError(DENIED)
+        try:
+            found = await self.directory.custodian.find_numbered(pid, kind, [value for _, value in numbers])
+        except Rejected as error:
+            raise (RequestError(OLD_CUSTODIAN) if error.code is Code.E_FORMAT else error) from error
+        if not found:
+            return None
+        self.found += found
+        names, refs = {(kind, one.resource_id or "") for one in found}, [one.ref for one in found]
+        if not query.is_source:
+            shown = await self.records.find_records(query, patient, names)
+            refs = [one.record.ref for one, _ in shown if one.ticket.pid == pid]
+            if len(refs) < len(found):
+                raise RequestError(HIDDEN_MATCH)
+        if len(refs) > 1:
+            raise RequestError(AMBIGUOUS)
+        if found[0].pid != pid or found[0].resource_id is None:
+            raise RequestError(_NOT_UPDATABLE)
+        return found[0].resource_id, f'W/"{version_id(refs[0])}"'
+
+    async def _named(self, parameters: Parameters) -> set[str]:
+        """Return the patients whom a condition's other parameters name."""
+        if any(name not in ("patient", "subject", *_BY_NUMBER) for name, _ in parameters):
+            raise RequestError(_UNSUPPORTED)
+        return {
+            await self._patient_with(value) or value if name in _BY_NUMBER else value.removeprefix("Patient/")
+            for name, value in parameters
+        }
+
+    async def _patient_with(self, number: str) -> str | None:
+        if number not in self._patients:
+            if len(self._patients) == CONDITIONS_MAX:
+                raise RequestError(TOO_MANY)
+            self._patients[number] = await self.records.resolve_identifier(self.query, number)
+        return self._patients[number]
