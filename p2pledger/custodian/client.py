@@ -116,11 +116,13 @@ from p2pledger.vault.judge_wire import (
     ChartNames,
     CopyReply,
     DescribeCopy,
+    FindProxy,
     GetChartNames,
     GetListedReader,
     JudgeAnswer,
     JudgeRequest,
     ListedReader,
+    ProxyFound,
 )
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.search_wire import (
@@ -525,6 +527,10 @@ class CustodianClient:
     async def chart_names(self, patient: DescribePatient | DescribePatientOf) -> ChartNames | None:
         """Return a patient's consent cards and unconfirmed merges, or None if the service is too old for that."""
         return await self._ask_if_supported(GetChartNames(patient), ChartNames)
+
+    async def proxy(self, pid: bytes, account: AccountKey) -> ProxyFound | None:
+        """Look up a key that claims to read for a patient. Return None if the service is too old for that."""
+        return await self._ask_if_supported(FindProxy(Bytes16(pid), account), ProxyFound)
 
     async def copy(self) -> CopyReply | None:
         """Return how recent the service's copy of the state is, with our pass, or None if the service is too old."""

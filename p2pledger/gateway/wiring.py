@@ -1,7 +1,7 @@
 """Build a gateway's parts from its folder and settings, and connect them. `serve` runs them."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -35,12 +35,15 @@ from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal.signed_access import SIGNED_FOR_S
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
+from p2pledger.gateway.disclosure.leases.guest_leases import GuestLeases
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.federation.discovery import Demographics, PatientFinder
+from p2pledger.gateway.federation.guest_pages import GuestPages
 from p2pledger.gateway.federation.guests import Guests
+from p2pledger.gateway.federation.offers import Offers
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.hints import Hints
@@ -299,7 +302,7 @@ class _Parts:
     leases: Leases
     details: DetailQueue
     links: FailoverLinks
-    http: httpx2.AsyncClient
+    members: Mapping[str, httpx2.AsyncClient]
     upstream: Upstream | None
     store: Store
     hints: Hints
@@ -317,6 +320,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     async with (
         setup.http_client() as http,
         setup.upstream(http) as upstream,
+        _member_clients(setup) as others,
         open_ledger(setup.founding, nodes, own.signing, setup.timeouts(), setup.now_s, epochs=epochs) as ledger,
         trio.open_nursery() as nursery,
     ):
@@ -331,7 +335,16 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         if directory.copy is not None:
             nursery.start_soon(directory.copy.follow)
         parts = _Parts(
-            directory, decisions, sessions, leases, details, links, http, upstream, store, _hints(setup, store, nursery)
+            directory,
+            decisions,
+            sessions,
+            leases,
+            details,
+            links,
+            others,
+            upstream,
+            store,
+            _hints(setup, store, nursery),
         )
         rules = await _rules(setup, custodian, policy, nursery)
         own_records, writes, extra_routes = _overlay(setup, parts, rules.labels) or _vault(setup, parts, rules.labels)
@@ -372,6 +385,13 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
             *running, tried, lease_closer=closer, check_s=check_s, stores=stores, label_tables=policy, rules=rules
         )
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _member_clients(setup: GatewaySetup) -> AsyncIterator[dict[str, httpx2.AsyncClient]]:
+    """Open a client for each other gateway, so that a slow one cannot take all the connections."""
+    async with AsyncExitStack() as stack:
+        yield {one.name: await stack.enter_async_context(setup.http_client()) for one in setup.remotes}
 
 
 def _directory(
@@ -439,12 +459,14 @@ def _overlay(
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     sharing = LabelSharing(parts.details.chains.stores, setup.config.leases.trust_s, limits.memory_mib * 2**20 // 16)
-    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased, sharing)
+    guest_leases, timing = GuestLeases(parts.leases), parts.leases.timing
+    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, timing, leased, sharing, guest_leases)
     records = OverlayReader(upstream, authoriser, limits.patients, Locator(parts.hints, "upstream"))
     routes = list[RouteGroup]()
     if setup.welcome or setup.config.portal:
-        requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
-        guests = Guests(directory, setup.welcome, admits_proxies=setup.config.portal)
+        offers = Offers(directory, setup.staff_keys().offer_key())
+        requests = MemberRequests(records, offers, GuestPages(parts.hints), guest_leases, parts.details, base)
+        guests = Guests(directory, setup.welcome, setup.config.portal, setup.config.leases.trust_s)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
     locks = ConditionLocks(parts.store.locks)
     return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay, locks, sharing), routes
@@ -492,7 +514,9 @@ def _sources(
     hints, space = parts.hints, setup.file_space
     remote_reader = partial(RemoteGatewayReader, upstream=upstream, file_space=space)
     remotes = [
-        remote_reader(one, directory, parts.decisions, parts.http, locator=Locator(hints, f"member {one.name}"))
+        remote_reader(
+            one, directory, parts.decisions, parts.members[one.name], locator=Locator(hints, f"member {one.name}")
+        )
         for one in setup.remotes
     ]
     others = [

@@ -1,11 +1,14 @@
 """Define the messages with which a gateway or a staff server reads records from another member's gateway.
 
-1. The reader's gateway asks for records, with the reader's signature: `AskChart`.
-2. The custodian replies with the access requests that the chain must decide first, and an encrypted note: `ChartOffer`.
-3. The reader's gateway submits them, and asks again with that note. The custodian looks up the chain's decisions, and
-   replies with the records, encrypted to the key that the chain has for this access: `SealedPage`.
+1. The reader's gateway asks for records, with the reader's signature: `ReadChart`.
+2. Unless a lease covers them, the custodian replies with the access requests that the chain must decide first, and an
+   encrypted note: `ChartOffer`. The reader's gateway submits them, and asks again with that note. This can repeat.
+3. The custodian replies with the records, encrypted to the reader's key: `SealedPage`.
 
 So no record leaves before the patient's log has the access, and nobody on the way can read it.
+
+Browsers, and gateways of releases 0.3.0 and 0.4.0, send a bare `AskChart`. They get no lease, and their page is
+encrypted to the key that the chain has for the access.
 
 If a colleague signs the access too, each request travels inside a `Cosigned`, which that colleague signs.
 
@@ -26,6 +29,10 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Millis
 
 PATH, CHART_PATH, FIND_PATH = "/$records-for-house", "/$chart-records", "/$find-patient"
+READ_PATH, READ_FILE_PATH = "/$read-chart", "/$read-file"
+"""The routes for a `ReadChart`. Release 0.4.0 lacks them, and answers with status 400."""
+CANNOT_SEARCH = 422
+"""The status with which these two routes therefore refuse a search, where the others use 400."""
 OCTETS = "application/octet-stream"
 REQUEST_BYTES_MAX = 1024 * 1024
 REPLY_BYTES_MAX = 64 * 1024 * 1024
@@ -65,7 +72,7 @@ class Offer(Record, frozen=True, tag=2):
 
 
 class SealedPage(Record, frozen=True, tag=3):
-    """A `ChartPage` or `RecordsPage` that only the reader can decrypt."""
+    """A `ListedPage`, `ChartPage` or `RecordsPage` that only the reader can decrypt."""
 
     data: bytes
 
@@ -143,6 +150,49 @@ class Cosigned(Record, frozen=True, tag=8):
     """The reader's request, with the reader's signature."""
 
 
+class Extent(Record, frozen=True):
+    """How much of a long search a first page has to list."""
+
+    enough: U64 | None = None
+    """If more results of one type than this are visible, the listing may be cut."""
+    listed: tuple[bytes, ...] = ()
+    """The `name_hash` of each result that was listed before a cut. The listing goes on with those that follow."""
+    latest: U64 | None = None
+    """For `$lastn`: how many observations of each code are needed."""
+
+
+class ReadChart(Record, frozen=True, tag=9):
+    """Ask for a page of records, under a lease if there can be one. Release 0.4.0 and earlier lack its routes."""
+
+    ask: AskChart
+    reply_key: Bytes32
+    """The key to encrypt the page to. A lease has the key of the custodian's gateway in the field for that."""
+    sender: Bytes16
+    """A random id of the process that asks. It signs a lease once, however often that is offered to it."""
+    until_ms: Millis
+    """When a new lease must end at the latest, or 0 if no lease is to be used."""
+    is_narrow: bool = False
+    """Whether the reader is limited to some types, so that a lease must not suggest the whole chart."""
+    extent: Extent = Extent()
+
+    @property
+    def search(self) -> AskRecords:
+        return self.ask.search
+
+    @property
+    def reader(self) -> AccountKey:
+        return self.ask.reader
+
+
+class ListedPage(Record, frozen=True):
+    """The reply to a `ReadChart` once the chain has allowed it."""
+
+    chart: ChartPage
+    is_cut: bool = False
+    """Whether further results follow those in the listing."""
+
+
+RecordsRequest: TypeAlias = ReadChart | AskChart | AskRecords
 RecordsReply: TypeAlias = Offer | SealedPage
 RECORDS_REPLY: Shape[RecordsReply] = Shape(RecordsReply)
 CHART_REPLY: Shape[ChartOffer | SealedPage] = Shape(ChartOffer | SealedPage)
@@ -153,7 +203,7 @@ class OfferedPart(Record, frozen=True):
 
     request: AccessRequest
     items: tuple[Bytes16, ...]
-    """The hashes of the records' bytes."""
+    """16 zero bytes, and the id of the deciding consent if any. Up to release 0.4.0: the hashes of the records."""
 
 
 class OfferNote(Record, frozen=True):
@@ -176,7 +226,7 @@ class ChartNote(Record, frozen=True):
     """The `name_hash` of each result in the listing."""
 
 
-Q = TypeVar("Q", AskRecords, AskChart, FindPatient)
+Q = TypeVar("Q", ReadChart, AskRecords, AskChart, FindPatient)
 
 
 def name_hash(pid: bytes, name: str) -> bytes:
@@ -189,7 +239,7 @@ def listed_name(pid: bytes, name: str) -> str:
     return f"{name.partition('/')[0]}/{name_hash(pid, name).hex()}"
 
 
-def sign_request(request: AskRecords | AskChart | FindPatient | Cosigned, reader: SigningKey, chain: ChainId) -> bytes:
+def sign_request(request: RecordsRequest | FindPatient | Cosigned, reader: SigningKey, chain: ChainId) -> bytes:
     """Encode a request, with the reader's signature in front."""
     data = encode(request)
     return reader.sign(signed_bytes(Domain.HOUSE_QUESTION, chain, data)) + data

@@ -11,8 +11,9 @@ from typing import TypeAlias
 import trio
 from msgspec import structs
 
+from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies, proxy_consents, proxy_limits
-from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.contracts import AccessRequest, Consent, load
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
 from p2pledger.health.consent.patient_consents import PatientConsents
@@ -24,10 +25,12 @@ from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.hooks import Question
 from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.judge.copy_file import CopiedState
-from p2pledger.judge.readers import Applicant, with_queued
+from p2pledger.judge.readers import Applicant, with_identity, with_queued
 from p2pledger.judge.state_copy import StateCopy
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 JUDGED = judge.JUDGED
@@ -46,6 +49,12 @@ class CopiedChain:
 
     copy: StateCopy
     state: CopiedState
+    uncounted: tuple[bytes, ...] = ()
+    """The id of a consent for each of its uses that is not to count."""
+
+    def before(self, uses: tuple[bytes, ...]) -> "CopiedChain":
+        """Return the chain without these uses of consents."""
+        return replace(self, uncounted=uses)
 
     def decide(self, request: AccessRequest, who: Applicant, setting: EvaluationContext) -> Decision:
         """Decide a request, signed or not."""
@@ -53,7 +62,7 @@ class CopiedChain:
 
     def by_consents(self, request: AccessRequest, who: Applicant, setting: EvaluationContext) -> Decision:
         """Decide as if every policy and condition agreed."""
-        state = with_queued(who.queued, setting.time_ms, self.state)
+        state = self._state_for(request, who, setting.time_ms)
         return decisions.evaluate(request, who.account, setting.time_ms, state, self._cosigners(request, who))
 
     async def check(self, requests: Sequence[AccessRequest], who: Applicant, time_ms: int) -> Sequence[PolicyCheck]:
@@ -72,7 +81,17 @@ class CopiedChain:
 
     def _judge(self, request: AccessRequest, who: Applicant, time_ms: int) -> judge.Judgement:
         question = Question(request, who.account, time_ms, self._cosigners(request, who))
-        return judge.decide(question, with_queued(who.queued, time_ms, self.state))
+        return judge.decide(question, self._state_for(request, who, time_ms))
+
+    def _state_for(self, request: AccessRequest, who: Applicant, time_ms: int) -> StateView:
+        state = with_identity(who.identity, with_queued(who.queued, time_ms, self.state))
+        if not self.uncounted:
+            return state
+        earlier = Overlay(state)
+        for consent_id in set(self.uncounted):
+            if (consent := load(request.pid, consent_id, state)) is not None and consent.uses:
+                earlier.apply({state_keys.consent(request.pid, consent_id): encode(_before(self.uncounted, consent))})
+        return earlier
 
     def _cosigners(self, request: AccessRequest, who: Applicant) -> tuple[AccountKey, ...]:
         """Return who will sign too. When the glass is broken, that is the reader's organisation."""
@@ -91,6 +110,10 @@ class AskedChain:
     asked_s: float
     refused: frozenset[Case] = frozenset()
     """What the node has said so far that policies refuse."""
+
+    def before(self, uses: tuple[bytes, ...]) -> "AskedChain":
+        """Return the chain without these uses of consents."""
+        return replace(self, rule=rule_before(uses, self.rule))
 
     def decide(self, request: AccessRequest, who: Applicant, setting: EvaluationContext) -> Decision:
         """Decide a request. Policies count as agreeing unless they are known to refuse."""
@@ -126,6 +149,15 @@ def decide_by_rule(request: AccessRequest, reader: Reader, rule: ConsentRule, se
     elif rule.held.enforces_restrictions:
         return rule.decide(request, reader, setting)
     return decisions.decide(request, reader, rule.held, setting)
+
+
+def rule_before(uses: Sequence[bytes], rule: ConsentRule) -> ConsentRule:
+    """Return a patient's rule without these uses of her consents."""
+    return replace(rule, held=replace(rule.held, consents=[_before(uses, one) for one in rule.held.consents]))
+
+
+def _before(uses: Sequence[bytes], consent: Consent) -> Consent:
+    return structs.replace(consent, uses=max(consent.uses - uses.count(consent.terms.consent_id), 0))
 
 
 def consents_in(state: StateView, pid: bytes, unconfirmed: Sequence[bytes], time_ms: int) -> PatientConsents:

@@ -22,7 +22,7 @@ from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Read
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.rule import ConsentRule
-from p2pledger.judge.chain_judge import AskedChain, AskPolicies, Case, CopiedChain, decide_by_rule
+from p2pledger.judge.chain_judge import AskedChain, AskPolicies, Case, CopiedChain, decide_by_rule, rule_before
 from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.errors import Code
 
@@ -68,6 +68,12 @@ class PatientJudge:
         """Return the same judge at a later time."""
         setting = structs.replace(self.setting, time_ms=time_ms)
         return PatientJudge(self.chain, self.rule, setting, self.has_policies, self.leased)
+
+    def before(self, cases: Sequence[Case]) -> "PatientJudge":
+        """Return the judge without what allowed accesses in these cases have used up, of consents or of policies."""
+        uses = tuple(consent_id for consent_id, _ in cases if consent_id is not None)
+        chain, rule = self.chain.before(uses), rule_before(uses, self.rule)
+        return replace(self, chain=chain, rule=rule, leased=self.leased.union(cases))
 
     def decide(self, request: AccessRequest, who: Applicant) -> Decision:
         """Decide a request. A denial does not mean that the chain would deny it too."""

@@ -58,6 +58,19 @@ class Applicant(Value, frozen=True):
     """None unless this is a member of staff."""
     colleague: AccountKey | None = None
     queued: QueuedReader | None = None
+    identity: Identity | None = None
+    """A proxy's identity. A member's copy lacks it if the proxy is another member's patient."""
+
+
+def with_identity(identity: Identity | None, state: StateView) -> StateView:
+    """Return the state with the rows of an identity that it lacks."""
+    if identity is None or directory.identity_of(identity.did, state) is not None:
+        return state
+    changed, owner = Overlay(state), KeyOwner("identity", identity.did)
+    changed.apply(
+        {state_keys.identity(identity.did): encode(identity), state_keys.key_owner(identity.key): encode(owner)}
+    )
+    return changed
 
 
 def with_queued(queued: QueuedReader | None, time_ms: int, state: StateView) -> StateView:

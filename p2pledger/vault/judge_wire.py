@@ -1,16 +1,17 @@
 """The messages for what a gateway's judge needs beside the chain's state. Services of 0.4.0 refuse them.
 
-The service answers them without a node.
+The service answers them without a node, except about a proxy who is another member's patient.
 """
 
 from typing import TypeAlias
 
 from p2pledger.health.consent.contracts import ActorOpening
 from p2pledger.health.identity.credentials import Group
+from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import Role
 from p2pledger.health_wire.copy_api import FeedPass
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, Bytes16, Millis
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Millis
 from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
 
 
@@ -28,6 +29,13 @@ class GetListedReader(Record, frozen=True, tag=362):
     """Ask what the staff list gives a person. Reply: ListedReader. Fails with E_ROLE if it gives nothing."""
 
     subject: str
+
+
+class FindProxy(Record, frozen=True, tag=363):
+    """Ask who has this key, if it may read for one of the custodian's patients as a proxy. Reply: ProxyFound."""
+
+    pid: Bytes16
+    account: AccountKey
 
 
 class CopyStatus(Record, frozen=True):
@@ -77,5 +85,12 @@ class ListedReader(Record, frozen=True, tag=362):
     """The identity with which the person last signed in."""
 
 
-JudgeRequest: TypeAlias = DescribeCopy | GetChartNames | GetListedReader
-JudgeAnswer: TypeAlias = CopyReply | ChartNames | ListedReader
+class ProxyFound(Record, frozen=True, tag=363):
+    """The proxy, who may be enrolled at any member."""
+
+    identity: Identity | None
+    """None if the key is not such a proxy's, or is frozen as stolen."""
+
+
+JudgeRequest: TypeAlias = DescribeCopy | GetChartNames | GetListedReader | FindProxy
+JudgeAnswer: TypeAlias = CopyReply | ChartNames | ListedReader | ProxyFound

@@ -4,6 +4,7 @@ import pytest
 
 from tests.privacy.__main__ import main
 from tests.privacy.campaign import SHORT_RUN, run_seed
+from tests.privacy.harness.older_exchange import older_exchange
 from tests.privacy.report import explain
 
 
@@ -11,6 +12,16 @@ from tests.privacy.report import explain
 @pytest.mark.parametrize(("mode", "seed"), [(mode, seed) for mode, cases in SHORT_RUN.items() for seed in range(cases)])
 def test_a_generated_case_keeps_the_properties(mode, seed):
     result = run_seed(mode, seed)
+    assert not result.new, explain(result)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(one, marks=pytest.mark.extended("privacy")) for one in range(1, 10))]
+)
+def test_a_reader_from_another_member_keeps_the_properties_without_leases(seed):
+    with older_exchange():
+        result = run_seed("merged", seed)
     assert not result.new, explain(result)
 
 

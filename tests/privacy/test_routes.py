@@ -6,6 +6,7 @@ from functools import cache
 import pytest
 
 from tests.privacy.generators.cases import generate
+from tests.privacy.harness.older_exchange import older_exchange
 from tests.privacy.harness.play import play
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.readers import SERVICE, Caller, Scope
@@ -73,8 +74,15 @@ def _tour(mode):
     return play(Case(replace(cases[0].start, settings=settings), tuple(asks)))
 
 
+def _tour_without_leases():
+    case = generate("merged", 0)
+    settings = replace(case.start.settings, policy="all-normal", limits=(), **_VARIANTS["merged"])
+    with older_exchange():
+        return play(Case(replace(case.start, settings=settings), tuple(_reads_of_files(case))))
+
+
 def test_every_route_has_a_generator():
-    tours = [_tour(mode) for mode in _VARIANTS]
+    tours = [*map(_tour, _VARIANTS), _tour_without_leases()]
     offered = set().union(*(one.offered_routes for one in tours))
     used = set().union(*(routes for one in tours for routes in one.routes.values()))
     assert len(offered) > 40

@@ -144,7 +144,7 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
-from p2pledger.vault.judge_wire import DescribeCopy, GetChartNames, GetListedReader, JudgeRequest
+from p2pledger.vault.judge_wire import DescribeCopy, FindProxy, GetChartNames, GetListedReader, JudgeRequest, ProxyFound
 from p2pledger.vault.naming_wire import CheckNaming, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
@@ -365,6 +365,8 @@ class CustodianDispatcher:
                 return await self._for_judges.names(await self._pid_of(request.patient))
             case GetListedReader():
                 return await self.staff.listed(request.subject)
+            case FindProxy():
+                return ProxyFound(await self._readers.proxy(request.pid, request.account))
         assert_never(request)
 
     async def _pid_of(self, request: DescribePatient | DescribePatientOf) -> Bytes16:

@@ -10,12 +10,13 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.deciding_state import copied_chain
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
+from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.credentials import Credential, credentials_of
-from p2pledger.health.identity.directory import identity_by_key, key_owner
+from p2pledger.health.identity.directory import Identity, identity_by_key, key_owner
 from p2pledger.health.vocabulary import Role
 from p2pledger.judge.readers import reader_with_key
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING, StateView
@@ -54,6 +55,19 @@ class ReaderDirectory:
         if (person := identity_by_key(account, state)) is not None and person.kind != "patient":
             await self._load(state, state_keys.organisation(person.organisation), *_credential_keys(person.did))
         return state
+
+    async def proxy(self, pid: bytes, account: AccountKey) -> Identity | None:
+        """Return the owner of a key that may read for one of our patients now, and is not frozen as stolen."""
+        if (chain := await copied_chain(self.ledger())) is None:
+            raise Unavailable("only the copy of the state can judge a proxy, and it is not usable at present")
+        state, now_ms = Overlay(chain.state), self.ledger().time.now_ms()
+        if key_owner(account, state) is None:  # The copy lacks other members' patients.
+            await self._load(state, state_keys.key_owner(account))
+            if (owner := key_owner(account, state)) is not None:
+                await self._load(state, state_keys.identity(owner.id), state_keys.guardianship(owner.id))
+        if proxies.acting(pid, account, "read", now_ms, state) is None or proxies.is_frozen_key(account, now_ms, state):
+            return None
+        return identity_by_key(account, state)
 
     async def access(self, request: ShowAccess) -> AccessReply:
         """Return an access request and whether it is still allowed.

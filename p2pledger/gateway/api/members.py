@@ -1,13 +1,21 @@
 """Serve the routes for other members' gateways. They need no token, because the reader signs each request."""
 
-from dataclasses import dataclass
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 
 from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 
 from p2pledger.gateway.api.handlers import Authenticate, read_body
 from p2pledger.gateway.api.middleware import Middleware
-from p2pledger.gateway.api.responses.members import chart_page_reply, file_reply, message_reply, records_page_reply
+from p2pledger.gateway.api.responses.members import (
+    chart_page_reply,
+    file_reply,
+    listed_page_reply,
+    message_reply,
+    records_page_reply,
+)
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.federation.discovery import PatientFinder
 from p2pledger.gateway.federation.files import FILE_PATH
@@ -15,16 +23,21 @@ from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.operations.member_requests import MemberRequests
 from p2pledger.gateway.requests import unsupported
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.http.errors import RequestError
 from p2pledger.http.federation_wire import (
+    CANNOT_SEARCH,
     CHART_PATH,
     FIND_PATH,
     PATH,
+    READ_FILE_PATH,
+    READ_PATH,
     REQUEST_BYTES_MAX,
     AskChart,
     AskRecords,
     ChartOffer,
     FindPatient,
     Q,
+    ReadChart,
     read_cosigned,
 )
 from p2pledger.primitives.ids import AccountKey
@@ -42,8 +55,18 @@ class MemberRoutes:
     def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
         handlers = {CHART_PATH: self._chart, PATH: self._chart_for_old_release, FIND_PATH: self._find}
-        handlers[FILE_PATH] = self._file
+        handlers |= {READ_PATH: self._read, READ_FILE_PATH: self._read_file, FILE_PATH: self._file}
         return [Route(path + at, middleware.wrap(handler, at), methods=["POST"]) for at, handler in handlers.items()]
+
+    async def _read(self, request: HttpRequest) -> HttpReply:
+        ask, colleague = await self._read_signed(ReadChart, request)
+        with _own_status_for_refusals():
+            found = await self.records.answer(ask, await self.guests.requester(ask.search, colleague))
+        return message_reply(found) if isinstance(found, ChartOffer) else listed_page_reply(self.urls, found)
+
+    async def _read_file(self, request: HttpRequest) -> HttpReply:
+        with _own_status_for_refusals():
+            return await self._file_reply(*await self._read_signed(ReadChart, request))
 
     async def _chart(self, request: HttpRequest) -> HttpReply:
         ask, colleague = await self._read_signed(AskChart, request)
@@ -51,7 +74,9 @@ class MemberRoutes:
         return message_reply(found) if isinstance(found, ChartOffer) else chart_page_reply(self.urls, found)
 
     async def _file(self, request: HttpRequest) -> HttpReply:
-        ask, colleague = await self._read_signed(AskChart, request)
+        return await self._file_reply(*await self._read_signed(AskChart, request))
+
+    async def _file_reply(self, ask: ReadChart | AskChart, colleague: AccountKey | None) -> HttpReply:
         if ask.search.types != ("Binary",):
             raise unsupported("_type")
         return file_reply(self.urls, await self.records.answer(ask, await self.guests.requester(ask.search, colleague)))
@@ -69,3 +94,14 @@ class MemberRoutes:
         return read_cosigned(
             kind, await read_body(request, REQUEST_BYTES_MAX), self.guests.directory.ledger.founding.chain
         )
+
+
+@contextmanager
+def _own_status_for_refusals() -> Iterator[None]:
+    """Keep a refused search from looking like a route that we lack."""
+    try:
+        yield
+    except RequestError as failure:
+        if failure.fault.status != 400:
+            raise
+        raise RequestError(replace(failure.fault, status=CANNOT_SEARCH)) from failure

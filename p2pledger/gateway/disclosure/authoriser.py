@@ -16,6 +16,7 @@ from p2pledger.gateway.disclosure.break_glass import refusal
 from p2pledger.gateway.disclosure.coalescing import SharedAccesses, WantedRecords
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.grants import Basis, Grant
+from p2pledger.gateway.disclosure.leases.guest_leases import GuestLeases
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Visit
 from p2pledger.gateway.disclosure.leases.unnamed import named_in, names_more
@@ -53,7 +54,7 @@ class Verdict(Value, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Authoriser:
-    """Authorises the reads of one gateway's own staff. All methods raise RequestError."""
+    """Authorises the reads of one gateway's own staff and guests. All methods raise RequestError."""
 
     directory: MemberDirectory
     decisions: Decisions
@@ -62,19 +63,23 @@ class Authoriser:
     timing: DecisionTiming = field(default_factory=DecisionTiming)
     leased: LeaseLookups | None = None
     sharing: LabelSharing | None = None
+    guest_leases: GuestLeases | None = None
 
     async def requester(self, query: RecordQuery) -> Requester | None:
         """Return the identity under which the chain is asked, or None for a patient. Refuse an unusable purpose.
 
         Call this before looking for a record, because a later refusal would reveal that the record exists.
         """
+        if query.guest is not None:
+            return query.guest.requester
         if query.caller.is_patient:
             return None
         return await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
 
     async def refuse_chart(self, query: RecordQuery) -> NoReturn:
         """Refuse a search, with the same answer for an unknown patient as for one who has not consented."""
-        raise refusal(query, None if query.caller.is_patient else await self.directory.member(query.caller))
+        is_staff = not query.caller.is_patient and query.guest is None
+        raise refusal(query, await self.directory.member(query.caller) if is_staff else None)
 
     # Predicting
 
@@ -100,11 +105,19 @@ class Authoriser:
         pid = await self.directory.pid_for(patient, requester.purpose)
         if pid is None or not query.is_about(patient):
             return None
+        return await self.chart_by_pid(query, requester, patient, pid, kind)
+
+    async def chart_by_pid(
+        self, query: RecordQuery, requester: Requester, patient: str, pid: bytes, kind: str
+    ) -> PatientChart:
+        """Return what `chart` does, for a patient whose pid is known."""
         visit = self._visit(query, requester, patient)
         if visit is None or self.leased is None:
-            return await PatientChart.of(self.directory, pid, kind)
-        rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
-        return await PatientChart.for_lease(self.directory, pid, kind, rules)
+            chart = await PatientChart.of(self.directory, pid, kind)
+        else:
+            rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
+            chart = await PatientChart.for_lease(self.directory, pid, kind, rules)
+        return chart if query.guest is None else structs.replace(chart, rules=query.guest.chart(chart.rules))
 
     async def merge_warnings(self, query: RecordQuery, requester: Requester | None, others: Sequence[str]) -> list[str]:
         """Return a warning if one of a patient's other charts is closed because she has restricted a part of one."""
@@ -145,7 +158,7 @@ class Authoriser:
         """
         kind, lookup = items[0].resource_type, await self.labeller.begin(patient, items, requester.purpose)
         pid = await self._screen_by_lease(self._visit(query, requester, patient), lookup)
-        with self.accesses.preparing(requester, pid or await self._screen(requester, patient, lookup)):
+        with self.accesses.preparing(requester, pid or await self._screen(query, requester, patient, lookup)):
             await self.merged(query, requester, patient)
             chart = await self.chart(query, requester, patient, kind)
             if chart is None:
@@ -169,9 +182,10 @@ class Authoriser:
         allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.scopes, lookup.least))
         return None if allowed.isdisjoint(decidable(rules, visit.requester, lookup.items)) else pid
 
-    async def _screen(self, requester: Requester, patient: str, lookup: LabelLookup) -> bytes:
+    async def _screen(self, query: RecordQuery, requester: Requester, patient: str, lookup: LabelLookup) -> bytes:
         """Return the patient's pid if the consents allow a record, judged by its own labels. Raise NOT_FOUND."""
         pid, rules = await self.directory.chart_of(patient, requester.purpose)
+        rules = rules if query.guest is None else query.guest.chart(rules)
         places = [] if pid is None else decidable(rules, requester, lookup.items)
         if pid is None or not places:
             await self.directory.index_dummy_record(lookup.items[0].resource_type)
@@ -203,7 +217,8 @@ class Authoriser:
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
         denials = [one for one in rules.plan(requester, index) if not one.should_allow]
-        await self.decisions.log_denials_later(requester, denials)
+        if requester.guest_key is None:  # Offering the denial to a guest would reveal that the record exists.
+            await self.decisions.log_denials_later(requester, denials)
         await self._wait_and_refuse()
 
     async def _wait_and_refuse(self) -> NoReturn:
@@ -218,10 +233,11 @@ class Authoriser:
         outcome = await self._ask(query, Visit(requester, patient), chart.rules, index)
         basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
         accesses, covers_sensitive = (outcome.access_ids, outcome.leases), chart.rules.opens_all_sensitive(requester)
+        is_undecided = query.guest is not None and bool(query.guest.needed)
         return Verdict(
             Grant(basis, chart.pid, requester.purpose, *accesses, covers_sensitive=covers_sensitive),
             frozenset(place for at, place in enumerate(places) if at in outcome.places),
-            is_refusal=not outcome.places and bool(chart.rules.predict(requester, index)),
+            is_refusal=not (outcome.places or is_undecided) and bool(chart.rules.predict(requester, index)),
         )
 
     async def _ask(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
@@ -231,10 +247,10 @@ class Authoriser:
             rules = await latest.with_policies(visit.requester, index) if latest.held is not rules.held else latest
         # The records were not tested against a visit that has just been hidden, so the chain has to do that.
         is_tested = latest.held is rules.held or not names_more(latest, named_in(rules))
-        if is_tested and self.leased is not None and self._may_lease(query):
-            leased = await self.leased.leases.cover(visit, latest, index)
-            if leased is not None:
-                return leased
+        if is_tested and self._may_lease(query) and (leased := await self._cover(query, visit, latest, index)):
+            return leased
+        if query.guest is not None:
+            return query.guest.decide(rules, index, latest)
         began, asked = trio.current_time(), WantedRecords(index, rules.plan(visit.requester, index))
         was_degraded = self.decisions.is_degraded
         outcome = await self.accesses.decide(visit.requester, rules, asked, may_wait=query.may_wait)
@@ -243,6 +259,11 @@ class Authoriser:
         elif was_degraded or not self.decisions.is_degraded:  # No later decision waits out the chain's timeout again.
             self.timing.record(trio.current_time() - began)
         return outcome
+
+    async def _cover(self, query: RecordQuery, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
+        if query.guest is None:
+            return None if self.leased is None else await self.leased.leases.cover(visit, chart, index)
+        return None if self.guest_leases is None else await self.guest_leases.cover(query.guest, visit, chart, index)
 
     def _visit(self, query: RecordQuery, requester: Requester | None, patient: str) -> Visit | None:
         """Return what identifies the leases that this request may use, or None if it may use none."""

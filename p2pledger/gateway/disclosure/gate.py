@@ -113,7 +113,8 @@ async def select(
 
     `open_page` gets the results on the page, and all that are counted. It obtains the grants, and returns the records.
     """
-    counted = within_limits(query, results)
+    guest = query.guest
+    counted = within_limits(query, results if guest is None else [one for one in results if guest.wants(one.key)])
     wanted = part.of(counted, _key)
     return _page(query, counted, wanted, await open_page(wanted, counted), part)
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import get_args
 
+from p2pledger.gateway.disclosure.guest import Guest
 from p2pledger.gateway.disclosure.trail import Trail
 from p2pledger.gateway.errors import OVER_QUOTA
 from p2pledger.gateway.people.staff_readers import Practitioner
@@ -38,6 +39,8 @@ class RecordQuery:
     """Whether labels may rest on the caller's lookups of the last second. Those that a write depends on never do."""
     chart: str | None = None
     """The patient in whose chart a read by id is to look, if the request says. Only vaults need to be told."""
+    guest: Guest | None = field(default=None, compare=False)
+    """Set if the caller is not ours, and so signs their own accesses."""
 
     @property
     def named_purpose(self) -> str | None:

@@ -1,7 +1,7 @@
 """Fetch a file from another member's gateway, and write the reply in which that gateway sends it.
 
 The steps are those for records (`federation_wire`), with an `AskChart` for the type Binary and one `_id`. The offer
-covers every record that points to the file. A reply at `FILE_PATH` is a series of frames, each after its length: first
+covers every record that points to the file. A reply is a series of frames, each after its length: first
 the offer or the sealed `FileHead`, and then the content in chunks, encrypted with the key in that head.
 """
 
@@ -17,16 +17,21 @@ from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, Exchange, r
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.files.content import CHUNK_BYTES, PREPARATION_S, FileContent, FileSpace, FileTooLarge, Scratch
 from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import CHART_REPLY, AskChart, AskRecords, ChartOffer
+from p2pledger.http.federation_wire import (
+    CHART_REPLY,
+    READ_FILE_PATH,
+    ChartOffer,
+    ReadChart,
+    RecordsRequest,
+)
 from p2pledger.http.routing import advice_for
 from p2pledger.http.transport import WAIT_S
 from p2pledger.primitives.codec import Record, decode
-from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, Bytes32
 
 FILE_PATH = "/$chart-file"
-"""Release 0.3.0 and earlier lack this route."""
+"""The route for a bare `AskChart`, which release 0.3.0 and earlier lack."""
 _LENGTH_BYTES = 4
 _FRAME_BYTES_MAX = 4 * 1024 * 1024
 
@@ -71,29 +76,26 @@ class FileExchange:
     exchange: Exchange
     space: FileSpace
 
-    async def fetch(self, message: AskChart) -> BinaryFile | None:
+    async def fetch(self, message: RecordsRequest) -> BinaryFile | None:
         """Return the file, or None if it is missing or hidden. Raises RequestError or OldRelease."""
-        offered = await self._ask(message, None)
-        if not isinstance(offered, ChartOffer):
-            raise RequestError(NO_REMOTE_GATEWAY)
-        answer = await self.exchange.accept_with(message, offered.offer, self._ask)
+        reply = await self._ask(message)
+        answer = await self.exchange.accept(message, reply.offer, self._ask) if isinstance(reply, ChartOffer) else reply
         return None if answer is None else answer.file
 
-    async def _ask(self, message: AskChart | AskRecords, secret: BoxKey | None) -> ChartOffer | _Answer:
+    async def _ask(self, message: RecordsRequest) -> ChartOffer | _Answer:
         exchange, (headers, body) = self.exchange, self.exchange.signed(message)
-        url, patience = exchange.base + FILE_PATH, {WAIT_S: PREPARATION_S}
+        path = READ_FILE_PATH if isinstance(message, ReadChart) else FILE_PATH
+        url, patience = exchange.base + path, {WAIT_S: PREPARATION_S}
         try:
             async with exchange.http.stream(
                 "POST", url, content=body, headers=headers, extensions=patience
             ) as response:
-                require_success(response.status_code, FILE_PATH)
+                require_success(response.status_code, path)
                 frames = _Frames(response.aiter_bytes())
                 reply = decode(CHART_REPLY, await frames.next(), _FRAME_BYTES_MAX)
                 if isinstance(reply, ChartOffer):
                     return reply
-                if secret is None:
-                    raise InvalidInput("a file came before the chain had decided")
-                head = decode(FileHead, secret.open(reply.data), _FRAME_BYTES_MAX)
+                head = decode(FileHead, exchange.secret.open(reply.data), _FRAME_BYTES_MAX)
                 return _Answer(None if head.binary is None else await self._file(head, _binary(head.binary), frames))
         except (httpx2.HTTPError, OSError, InvalidInput, CryptoError, UnicodeDecodeError) as error:
             raise RequestError(NO_REMOTE_GATEWAY, advice_for(error)) from error

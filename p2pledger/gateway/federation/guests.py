@@ -7,14 +7,14 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.identity.directory import Identity
 from p2pledger.http.errors import RequestError
 from p2pledger.http.federation_wire import AskRecords, FindPatient
-from p2pledger.judge.chain_judge import CopiedChain
+from p2pledger.judge.readers import reader_with_key
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.vault.custodian_wire import ReaderReply
 from p2pledger.wallet.keyring import PersonKeys
 
 _OFFER_MS = 60_000
@@ -31,6 +31,8 @@ class Guests:
     directory: MemberDirectory
     welcome: frozenset[bytes]
     admits_proxies: bool = False
+    trust_s: float = 0
+    """How old the copy of the state may be when it says who a reader is."""
 
     async def requester(self, request: AskRecords | FindPatient, colleague: AccountKey | None = None) -> Requester:
         """Return the reader as the chain knows them. Raise DENIED, whatever the reason, if they may not read here."""
@@ -38,14 +40,11 @@ class Guests:
         is_ours = request.custodian == self.directory.custodian.organisation
         if not is_ours or abs(now_ms - request.asked_ms) > _CLOCK_SKEW_MS:
             raise RequestError(DENIED)
-        if isinstance(request, AskRecords) and (proxy := await self._proxy(request, now_ms)) is not None:
+        if isinstance(request, AskRecords) and (proxy := await self._proxy(request)) is not None:
             keys = PersonKeys(proxy.organisation, proxy.did, _DUMMY_KEY, BoxKey(bytes(32)))
             reader = Reader(proxy.did, proxy.organisation, (), (), False, False)
-            return Requester(keys, reader, request.purpose, now_ms + _OFFER_MS, guest_key=request.reader, is_proxy=True)
-        try:
-            found = await self.directory.custodian.reader(request.reader)
-        except Rejected as error:
-            raise RequestError(DENIED) from error
+            return Requester(keys, reader, request.purpose, now_ms + _OFFER_MS, guest_key=request.reader, proxy=proxy)
+        found = await self._reader(request.reader, now_ms)
         if found.organisation not in self.welcome:
             raise RequestError(DENIED)
         is_btg = request.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
@@ -61,14 +60,23 @@ class Guests:
             colleague=colleague,
         )
 
-    async def _proxy(self, request: AskRecords, now_ms: int) -> Identity | None:
-        """Return the reader if they may read for this patient now, and their key is not frozen as stolen."""
-        if not self.admits_proxies or request.purpose not in proxies.READING:
+    async def _reader(self, account: AccountKey, now_ms: int) -> Reader | ReaderReply:
+        """Look up a member of staff in our copy of the state, or else ask the custodian service. Raises DENIED."""
+        if (copy := self.directory.copy) is not None and copy.is_live:
+            await copy.catch_up(self.trust_s)
+            if (state := copy.view()) is not None and isinstance(
+                found := reader_with_key(account, now_ms, state), Reader
+            ):
+                return found
+        try:
+            return await self.directory.custodian.reader(account)
+        except Rejected as error:
+            raise RequestError(DENIED) from error
+
+    async def _proxy(self, request: AskRecords) -> Identity | None:
+        """Return the reader if they may read for this patient now. Only the copy of the state can judge a proxy."""
+        copy = self.directory.copy
+        if not self.admits_proxies or request.purpose not in proxies.READING or copy is None or copy.age_ms is None:
             return None
-        chain = (await self.directory.chart(request.pid)).judge.chain
-        if not isinstance(chain, CopiedChain):  # Only the copy of the state can judge a proxy.
-            return None
-        if proxies.acting(request.pid, request.reader, "read", now_ms, chain.state) is None:
-            return None
-        found = directory.identity_by_key(request.reader, chain.state)
-        return None if found is None or guardian_state.is_frozen(found.did, now_ms, chain.state) else found
+        found = await self.directory.custodian.proxy(request.pid, request.reader)
+        return None if found is None else found.identity

@@ -1,333 +1,269 @@
-"""Serve the upstream server's records to other members' staff, who ask as `http/federation_wire.py` describes.
+"""Serve the upstream server's records to guests, who ask as `http/federation_wire.py` describes.
 
-Such a reader sees what a consent or the chain's default policy allows, once our own node confirms the chain's decision.
-An offer depends on no record that the reader may not see.
+The records are found, labelled and judged by the same `OverlayReader` as for our own staff. This module adds only the
+exchange: a guest who lacks an access gets an offer in place of the records. An offer says how many records match, so
+the first one is made before the search runs, and later ones are written into the patient's log before they leave.
 """
 
-from collections.abc import Collection, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from urllib.parse import urlencode
 
 import trio
-from msgspec.structs import replace
-from nacl.exceptions import CryptoError
-from nacl.secret import SecretBox
+from cachetools import TTLCache
 
 from p2pledger.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.fhir.search.ranking import Ranking
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
-from p2pledger.gateway.disclosure.gate import Opened, Page, Released
+from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
-from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction
+from p2pledger.gateway.disclosure.guest import Guest
+from p2pledger.gateway.disclosure.leases.guest_leases import GuestLeases
+from p2pledger.gateway.disclosure.leases.open_leases import Visit
+from p2pledger.gateway.disclosure.leases.plan import may_lease
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
+from p2pledger.gateway.disclosure.trail import STORE_SWITCHED, LogEntry, Origin, Trail
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
-from p2pledger.gateway.files.binary import BinaryFile
-from p2pledger.gateway.labels.lookup import Labeller
-from p2pledger.gateway.labels.stays import like_reduced
-from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.federation.guest_pages import GuestPages, upstream_parameters
+from p2pledger.gateway.federation.offers import Acceptance, Offers
+from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES, Interface
-from p2pledger.gateway.requests import NOBODY, parse, unsupported, valid_id
-from p2pledger.gateway.search.paging import Slice
-from p2pledger.gateway.search.references import name_of, referred_to
-from p2pledger.gateway.sources.directory import DirectoryRecords
-from p2pledger.gateway.upstream.charts import ChartRecord, patient_records
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
-from p2pledger.gateway.upstream.downloads import FileDownload
-from p2pledger.gateway.upstream.files import FileSearch
+from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES
+from p2pledger.gateway.requests import NOBODY, unsupported, valid_id
+from p2pledger.gateway.search.paging import COUNTED_MAX, Slice
+from p2pledger.gateway.search.references import referred_to
+from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
+from p2pledger.gateway.sources.withheld import SHARED_WITHHELD
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failures_among
-from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.access.leases import LEASE, is_lease
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import (
-    REQUEST_BYTES_MAX,
-    THE_PATIENT,
-    AskChart,
-    AskRecords,
-    ChartNote,
-    ChartOffer,
-    Offer,
-    OfferedPart,
-    OfferNote,
-    listed_name,
-    name_hash,
-)
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.primitives.ids import Bytes16, Bytes32, Bytes64, Millis
+from p2pledger.http.errors import TOO_MANY, RequestError
+from p2pledger.http.federation_wire import AskChart, ChartOffer, Extent, ReadChart, listed_name, name_hash
+from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
 
-_PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
-"""Pauses between retries: our own node may be a block behind the reader's."""
-_FOR_ALL_TYPES = ("_id", "_lastUpdated")
 _ALL_SCOPES = Scopes.parse("user/*.rs")
 _DUPLICATE = "This patient is merged with another Patient, whose records are not included."
-_NOT_SEARCHED = "not searched yet"
-"""Marks the note of an offer that only puts a proxy's search into the patient's log."""
 _NO_DIRECTORY = "Records that the results refer to could not be read."
-
-
-@dataclass(frozen=True, slots=True)
-class _Results:
-    """What the upstream server has for a request, before any consent is applied."""
-
-    records: Sequence[ChartRecord] = ()
-    patient: str = ""
-    """The upstream server's id for the patient."""
-    warnings: Sequence[str] = ()
-    ranking: Ranking | None = None
-    file: BinaryFile | None = None
-    """The file that was asked for. The records are then those that point to it, and all of them must be allowed."""
-    failure: RequestError | None = None
-    """Why further records may point to the file."""
+_CUT = "Only the first results of this long search are listed. Narrow the search to see the others."
+_LASTING = {MERGED_NOT_COVERED: _DUPLICATE} | {one: one for one in (IN_DOUBT, CLOSED_BY_MERGE, SHARED_WITHHELD)}
+"""The warnings that report no failure, and their words for a guest."""
+_REMEMBERED_MAX, _REMEMBERED_S = 10_000, 300
 
 
 @dataclass(frozen=True, slots=True)
 class Disclosure:
-    """A page that may be sent to another member's reader."""
+    """A page that may be sent to a guest."""
 
     released: Released
     reader_key: bytes
-    """The key that the chain has for the access."""
+    """The key to encrypt the page to."""
     listing: tuple[tuple[str, tuple[str, ...]], ...]
     """The name and rank of every result, as in `ChartPage`."""
     further_warnings: Sequence[str]
     """Warnings that are not sent to a gateway of release 0.2.0, which would treat them as a failure."""
+    is_cut: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Read:
+    """One request of a guest."""
+
+    ask: AskChart
+    leased: ReadChart | None
+    """The request around `ask`, if the guest can sign leases."""
+    visit: Visit
+    guest: Guest
+    query: RecordQuery
+    part: Slice
+
+    @property
+    def entry(self) -> LogEntry:
+        return LogEntry("read") if _is_for_file(self.ask) else LogEntry("search-type", self.query.trail.request)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRequests:
-    """Answers other members' requests for records in overlay mode. All methods raise RequestError."""
+    """Answers guests' requests for records in overlay mode. All methods raise RequestError."""
 
-    upstream: Upstream
-    directory: MemberDirectory
-    labeller: Labeller
-    key: bytes
-    """Encrypts the notes of offers. All of an organisation's gateways share it."""
+    records: OverlayReader
+    offers: Offers
+    pages: GuestPages
+    leases: GuestLeases
     details: DetailQueue
     base: str
+    _patients: TTLCache[bytes, str] = field(
+        default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
+    )
+    _announced: TTLCache[object, bytes] = field(
+        default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
+    )
+    """For each visit without a lease, the id of an access that the chain has recently logged."""
 
-    async def answer(self, ask: AskChart, requester: Requester) -> ChartOffer | Disclosure:
-        """Return the records if the chain has allowed an offer that still holds, and otherwise a new offer."""
-        request_hash = Bytes32(sha256(encode(replace(ask, search=_stable_part(ask.search)))))
-        disclosure = (
-            await self._disclose(ask, requester, self._decrypt_note(ask.search.note, request_hash))
-            if ask.search.note
-            else None
-        )
-        return disclosure or await self._offer(ask, requester, request_hash)
+    async def answer(self, ask: AskChart | ReadChart, requester: Requester) -> ChartOffer | Disclosure:
+        """Return the records if the guest has the accesses for them, and otherwise an offer."""
+        try:
+            return await self._answer(await self._begin(ask, requester))
+        except RequestError as failure:
+            if failure.fault is not STORE_SWITCHED:
+                raise
+        return await self._answer(await self._begin(ask, requester))
 
-    # Before the chain has decided
+    async def _answer(self, read: _Read) -> ChartOffer | Disclosure:
+        chart, guest = await self._chart(read), read.guest
+        is_open = await chart.is_open_by_policies(guest.requester)
+        if is_open and (offer := await self._first_offer(read, chart)) is not None:
+            return offer
+        page = await self._results(read) if is_open and read.visit.patient != NOBODY else None
+        if page is None and not guest.needed:
+            page = await self._nothing(read.query, read.visit, chart)
+        if page is not None and not guest.needed:
+            return await self._disclose(read, page)
+        if is_open:
+            await self._log_search(read)
+        return self.offers.make(read.ask, guest, _counted(read, page) if is_open else None)
 
-    async def _offer(self, ask: AskChart, requester: Requester, request_hash: Bytes32) -> ChartOffer:
-        """Return the access requests for the page. They cover all results if the reply will reveal their ranks."""
-        prediction = await self._predict(ask, requester)
-        everything = range(len(prediction.items))
-        page = _part(ask).of(everything, str)
-        places = everything if _discloses_ranks(ask) or not page else page
-        requests = prediction.chart.rules.plan(requester, await prediction.index_for(places))
-        parts = tuple(
-            OfferedPart(
-                request.operation,
-                tuple(
-                    _hash(prediction.items[one])
-                    for at, one in enumerate(places)
-                    if at in request.places and one in page
-                ),
-            )
-            for request in requests
-        )
-        listed = tuple(name_hash(ask.search.pid, name_of(item)) for item in prediction.items)
-        # Our gateways of earlier releases open the note too, so a warning is listed like a name, which they ignore.
-        names = (*listed, *(name_hash(ask.search.pid, one) for one in prediction.warnings))
-        note = SecretBox(self.key).encrypt(encode(ChartNote(OfferNote(request_hash, parts, len(listed)), names)))
-        offer = Offer(tuple(one.operation for one in requests), bytes(note))
-        return ChartOffer(offer, any(one.should_allow for one in requests))
+    # Who asks about whom
 
-    async def _predict(self, ask: AskChart, requester: Requester) -> Prediction:
-        if not _is_for_file(ask) and any(kind not in SHARED_TYPES for kind in ask.search.types):
+    async def _begin(self, message: AskChart | ReadChart, requester: Requester) -> _Read:
+        ask, leased = (message.ask, message) if isinstance(message, ReadChart) else (message, None)
+        search = ask.search
+        if not _is_for_file(ask) and any(kind not in SHARED_TYPES for kind in search.types):
             raise unsupported("_type")
-        patient = await self.directory.patient(ask.search.pid, requester.purpose)
-        await self.directory.merged(patient or NOBODY)  # A new link brings the duplicate's objections.
-        kind = "DocumentReference" if _is_for_file(ask) else ask.search.types[0]
-        chart = await PatientChart.of(self.directory, ask.search.pid, kind)
-        if not (requester.is_proxy or chart.is_open_to(requester)):
-            return chart.nothing(requester)
-        if requester.is_proxy and _has_filters(ask) and not ask.search.note:
-            # An offer reveals how many records match, so the chain must log the search before it is run.
-            return replace(chart.nothing(requester), warnings=(_NOT_SEARCHED,))
-        results = await self._results(ask)
-        lookup = await self.labeller.begin(results.patient, [one.item for one in results.records], requester.purpose)
-        prediction = await chart.predict(requester, lookup)
-        if failures_among(prediction.warnings):  # The reader should try again instead of getting less.
-            raise RequestError(NO_UPSTREAM)
-        if results.file is not None and prediction.hidden:  # The offer must be that for a missing file.
-            return await chart.predict(requester, await self.labeller.begin(results.patient, [], requester.purpose))
-        if results.failure is not None:
-            raise results.failure
-        return prediction
+        extent = Extent(COUNTED_MAX if search.count else None) if leased is None else leased.extent
+        part, is_wanted = await self.pages.part(ask, extent)
+        accepted, patient = await self.offers.acceptance(ask), await self._patient(search.pid, search.purpose)
+        # Like a token for one patient, a guest's signature opens neither a duplicate's chart nor anybody else's.
+        ends_ms = requester.not_after_ms if leased is None else leased.until_ms
+        caller = Bearer("", f"guest {search.reader.hex()}", _ALL_SCOPES, patient, False, None, ends_ms / 1000)
+        limits = replace(requester.role_limits, types=frozenset(search.types if leased and leased.is_narrow else ()))
+        visit = Visit(replace(requester, caller=caller, role_limits=limits), patient)
+        guest = Guest(
+            visit.requester,
+            [one for one in accepted.allowed if not is_lease(one.request)],
+            leased.sender if await self._adopt(visit, accepted) and leased else None,
+            gets_ranks=ask.sort is not None and ask.names is None,
+            wants=lambda key: (
+                is_wanted(key) and (accepted.results is None or name_hash(search.pid, key) in accepted.results)
+            ),
+        )
+        is_alone = requester.colleague is None and not requester.is_proxy
+        can_lease = leased is not None and leased.until_ms > 0 and is_alone and patient != NOBODY
+        return _Read(ask, leased, visit, guest, replace(self._query(ask, caller, guest), may_lease=can_lease), part)
 
-    async def _results(self, ask: AskChart) -> _Results:
-        """Search the upstream server."""
-        if _is_for_file(ask):
-            return await self._file_results(ask.search)
-        search = ask.search
-        ranking = None if ask.sort is None else Ranking.of(search.types[0], ask.sort)
-        if ask.sort is not None and ranking is None:
-            raise unsupported("_sort")
-        interface = OVERLAY.in_front_of(await self.upstream.capabilities()) if search.parameters else OVERLAY
-        types = [one for one in search.types if one in interface.types]
-        patient = await self.directory.patient(search.pid, search.purpose)
-        if patient is None or not types:
-            return _Results()
-        given = [(name, value.replace(THE_PATIENT, f"Patient/{patient}")) for name, value in search.parameters]
-        records, warnings = await self._records(types, patient, _valid_parameters(interface, types, given))
-        if ask.names is not None:
-            wanted = set(ask.names)
-            records = [one for one in records if listed_name(search.pid, one.key) in wanted]
-        return _Results(Slice(ranking=ranking).ranked(records), patient, warnings, ranking)
+    async def _patient(self, pid: bytes, purpose: str) -> str:
+        """Return the upstream server's id for a patient, or NOBODY."""
+        directory, patient = self.records.authoriser.directory, self._patients.get(pid)
+        if patient is None or await directory.pid_for(patient, purpose) != pid:
+            patient = await directory.patient(pid, purpose)
+            if patient is not None:
+                self._patients[pid] = patient
+        return patient or NOBODY
 
-    async def _file_results(self, search: AskRecords) -> _Results:
-        """Download a file, and find the records that point to it. Another patient's file counts as missing."""
-        patient = await self.directory.patient(search.pid, search.purpose)
-        try:
-            file = (
-                None
-                if patient is None
-                else await FileDownload(self.upstream, valid_id(search.parameters[0][1])).whole()
-            )
-        except RequestError as failure:
-            if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
-                raise
-            file = None
-        if patient is None or file is None:
-            return _Results(patient=patient or "")
-        files = FileSearch(self.upstream, file.item, self.labeller.listed_max)
-        found = await files.records([], patient, self.directory.merged)
-        if found is None or found.patient != patient:
-            return _Results(patient=patient)
-        return _Results([ChartRecord(one, patient) for one in found.items], patient, file=file, failure=found.failure)
+    async def _adopt(self, visit: Visit, accepted: Acceptance) -> bool:
+        """Note a guest's new accesses. Return whether all are usable leases, so that another may be offered."""
+        are_leases = accepted.is_whole
+        for request in (one.request for one in accepted.allowed):
+            if not (is_lease(request) and await self.leases.adopt(visit, request)):
+                are_leases = False
+                self._announced.setdefault(visit.key, request.access_id)
+        return are_leases
 
-    async def _records(
-        self, types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
-    ) -> tuple[list[ChartRecord], Sequence[str]]:
-        try:
-            return await patient_records(self.upstream, types, patient, parameters)
-        except RequestError as failure:
-            if failure.fault is not NOT_FOUND:  # The server does not have this type.
-                raise
-            return [], ()
-
-    # After the chain has decided
-
-    def _decrypt_note(self, note: bytes, request_hash: bytes) -> ChartNote:
-        """Decrypt a note. Raise DENIED unless we wrote it for this very request."""
-        try:
-            found = decode(ChartNote, SecretBox(self.key).decrypt(note), REQUEST_BYTES_MAX)
-        except (CryptoError, ValueError, InvalidInput) as error:
-            raise RequestError(DENIED) from error
-        if found.offer.question != request_hash:
-            raise RequestError(DENIED)
-        return found
-
-    async def _disclose(self, ask: AskChart, requester: Requester, note: ChartNote) -> Disclosure | None:
-        """Release the page that the chain has allowed, or return None if its records have changed since the offer."""
-        search = ask.search
-        accepted = [request for part in note.offer.parts if (request := await self._allowed_request(search, part))]
-        reader_keys = {one.reader_eph_x25519 for one in accepted}
-        if len(reader_keys) != 1:
-            raise RequestError(DENIED)
-        for access_id, statement in search.slips:
-            with suppress(Rejected):  # The reason does not match its commitment on the chain.
-                await self.directory.custodian.keep_slip(access_id, statement)
-        if len(accepted) < len(note.offer.parts) or name_hash(search.pid, _NOT_SEARCHED) in note.listed:
-            return None
-        results, listed = await self._results(ask), set(note.listed)
-        allowed = {one for part in note.offer.parts for one in part.items}
-        offered = [
-            one for one in results.records if name_hash(search.pid, one.key) in listed or _hash(one.item) in allowed
-        ]
-        offered = await self._as_offered(offered, allowed, requester)
-        if {_hash(one.item) for one in _part(ask).of(offered, str)} != allowed:
-            return None
-        grant = Grant(Basis.DECISION, search.pid, requester.purpose, tuple(one.access_id for one in accepted))
-        if _is_for_file(ask):
-            if offered and (len(offered) < len(results.records) or results.failure):
-                return None
-            query = self._query(search, requester)
-            files = [grant.for_file(results.file, results.patient)] if offered and results.file else []
-            released = await gate.release(query, LogEntry("read"), gate.select_granted(query, files, grants=[grant]))
-            return Disclosure(released, reader_keys.pop(), (), ())
-
-        async def open_page(wanted: Sequence[ChartRecord], _: Sequence[ChartRecord]) -> Opened:
-            return Opened(grant.for_records([one.item for one in wanted], results.patient), [grant])
-
-        query = self._query(search, requester)
-        page = (await gate.select(query, offered, _part(ask), open_page)).with_warnings(results.warnings)
-        warnings = [_DUPLICATE] if await self.directory.merged(results.patient) else []
-        warnings += (one for one in (IN_DOUBT, CLOSED_BY_MERGE) if name_hash(search.pid, one) in listed)
-        try:
-            directory = [] if results.ranking is None else await self._directory(query, page)
-        except RequestError:
-            directory, warnings = [], [*warnings, _NO_DIRECTORY]
-        released = await gate.release(query, LogEntry("search-type", query.trail.request), page, directory)
-        return Disclosure(released, reader_keys.pop(), _listing(ask, page, results.ranking), warnings)
-
-    async def _as_offered(
-        self, records: list[ChartRecord], hashes: Collection[bytes], requester: Requester
-    ) -> list[ChartRecord]:
-        """Return the records, with the reduced form of each stay that was offered in that form."""
-        stays = [one.item for one in records if one.item.resource_type == "Encounter" and _hash(one.item) not in hashes]
-        if not stays or not self.labeller.policy.is_narrow:
-            return records
-        lookup = await self.labeller.begin(records[0].patient, stays, requester.purpose)
-        await lookup.complete(range(len(stays)))
-        forms = (*map(like_reduced, stays), *(stay for stay, _ in lookup.reduced.values()))
-        reduced = {name_of(stay): stay for stay in forms if _hash(stay) in hashes}
-        return [replace(one, item=reduced.get(one.key, one.item)) for one in records]
-
-    async def _allowed_request(self, search: AskRecords, part: OfferedPart) -> AccessRequest | None:
-        """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
-        found = await self.directory.custodian.access(part.request.access_id, search.reader)
-        for pause_s in _PAUSES_S:
-            if found.code != Code.E_NOT_FOUND:
-                break
-            await trio.sleep(pause_s)
-            found = await self.directory.custodian.access(part.request.access_id, search.reader)
-        if (
-            found.code != Code.OK
-            or found.request is None
-            or _record_terms(found.request) != _record_terms(part.request)
-        ):
-            return None
-        return found.request
-
-    def _query(self, search: AskRecords, requester: Requester) -> RecordQuery:
-        """Return the request as the gate needs it. The reader's own gateway applies the token's scopes and limits."""
-        reader, time = requester.reader, self.directory.ledger.time
+    def _query(self, ask: AskChart, caller: Bearer, guest: Guest) -> RecordQuery:
+        """Return the request as a source takes it. The reader's own gateway applies the token's scopes and limits."""
+        search, reader, time = ask.search, guest.requester.reader, self.records.authoriser.directory.ledger.time
         requestor = Requestor(Bytes16(reader.organisation), Bytes16(reader.did), "", "", "p2pledger gateway", "")
         sent = f"{','.join(search.types)}?{urlencode(search.parameters)}".rstrip("?")
-        caller = Bearer("", "", _ALL_SCOPES, None, is_patient=False, purpose=None, ends_s=requester.not_after_ms / 1000)
         trail = Trail(Origin(self.details, time.now_s, self.base, requestor), sent)
-        return RecordQuery(caller, requester.purpose, time.now_ms(), trail=trail)
+        may_share = "_id" not in dict(search.parameters)  # That is how a guest reads by id, which shares nothing.
+        return RecordQuery(caller, search.purpose, time.now_ms(), trail=trail, may_share_lookups=may_share, guest=guest)
+
+    async def _chart(self, read: _Read) -> PatientChart:
+        authoriser, search, visit = self.records.authoriser, read.ask.search, read.visit
+        kind = "DocumentReference" if _is_for_file(read.ask) else search.types[0]
+        await authoriser.merged(read.query, visit.requester, visit.patient)  # A link brings the duplicate's objections.
+        return await authoriser.chart_by_pid(read.query, visit.requester, visit.patient, search.pid, kind)
+
+    # Logging before anything is told
+
+    async def _first_offer(self, read: _Read, chart: PatientChart) -> ChartOffer | None:
+        """Return an offer that depends on no record, unless the chain has already logged the guest's visit."""
+        if read.guest.accesses or (read.query.may_lease and self.leases.leases.of(read.visit)):
+            return None
+        trial = replace(read.guest, used=[], needed=[])
+        await self._nothing(replace(read.query, guest=trial, trail=read.query.trail.fork()), read.visit, chart)
+        is_filtered = any(name not in ("_id", "_sort") for name, _ in read.ask.search.parameters)
+        is_due = read.visit.key not in self._announced or (trial.requester.is_proxy and is_filtered)
+        if trial.needed and (is_lease(trial.needed[0].operation) or (is_due and _is_free(chart.rules, trial))):
+            return self.offers.make(read.ask, trial)
+        return None
+
+    async def _log_search(self, read: _Read) -> None:
+        """Record a search whose offer tells of its results, since the guest might never sign that offer."""
+        search, leases = read.ask.search, tuple(self.leases.leases.of(read.visit)[:1])
+        known = [*(one.request for one in read.guest.accesses), *(one.request for one in leases)]
+        access_ids = tuple(one.access_id for one in known)
+        grant = Grant(Basis.DECISION, search.pid, search.purpose, access_ids or self._announcement(read), leases)
+        await gate.release(read.query, read.entry, gate.select_granted(read.query, (), grants=[grant]))
+
+    def _announcement(self, read: _Read) -> tuple[bytes, ...]:
+        """Return the access that has logged a visit, unless it is a lease whose answers another process lists."""
+        access_id = self._announced.get(read.visit.key)
+        return () if access_id is None or access_id.startswith(LEASE) else (access_id,)
+
+    # Reading
+
+    async def _results(self, read: _Read) -> Page | None:
+        """Read as for our own staff. Return None if there is no such file or type, or an access is needed first."""
+        search, patient = read.ask.search, read.visit.patient
+        try:
+            if _is_for_file(read.ask):
+                return await self.records.read(read.query, "Binary", valid_id(search.parameters[0][1]))
+            stated = OVERLAY.in_front_of(await self.records.upstream.capabilities()) if search.parameters else OVERLAY
+            if not (types := [one for one in search.types if one in stated.types]):
+                return None
+            parameters = upstream_parameters(stated, types, search, patient)
+            return await self.records.search(read.query, types, patient, parameters, read.part)
+        except RequestError as failure:
+            if failure.fault is NOT_FOUND or (failure.fault is DENIED and read.guest.needed):
+                return None
+            raise
+
+    async def _nothing(self, query: RecordQuery, visit: Visit, chart: PatientChart) -> Page:
+        """Return an answer without records, which takes an access too."""
+        verdict = await self.records.authoriser.decide(query, visit.patient, chart.nothing(visit.requester), ())
+        return gate.select_granted(query, (), grants=[verdict.grant])
+
+    async def _disclose(self, read: _Read, page: Page) -> Disclosure:
+        keys = {read.leased.reply_key} if read.leased else {one.request.reader_eph_x25519 for one in read.guest.used}
+        if len(keys) != 1:
+            raise RequestError(DENIED)
+        if page.is_cut and not page.order:  # We have forgotten how far the guest has got.
+            raise RequestError(TOO_MANY)
+        further = [_LASTING[one] for one in page.warnings if one in _LASTING]
+        warnings = [one for one in page.warnings if one not in _LASTING] + [_CUT] * (page.is_cut and not read.leased)
+        try:
+            directory = [] if read.part.ranking is None else await self._directory(read.query, page)
+        except RequestError:
+            directory, further = [], [*further, _NO_DIRECTORY]
+        released = await gate.release(read.query, read.entry, replace(page, warnings=tuple(warnings)), directory)
+        self.pages.remember(read.ask.search, read.part, page)
+        return Disclosure(released, keys.pop(), _listing(read.ask, page, read.part.ranking), further, page.is_cut)
 
     async def _directory(self, query: RecordQuery, page: Page) -> list[GrantedRecord]:
         """Return the directory records that a page refers to."""
-        targets = {target for item in page.items for target in referred_to(item, self.upstream.base)}
-        directory, found = DirectoryRecords(self.upstream, self.labeller), list[GrantedRecord]()
+        targets = {target for item in page.items for target in item.derived(referred_to, self.records.upstream.base)}
+        found = list[GrantedRecord]()
         for kind in CORE_DIRECTORY:
-            referenced = await directory.referenced(
-                query, page.records, kind, {name for one, name in targets if one == kind}
-            )
-            if failures_among(referenced.warnings):
-                raise RequestError(NO_UPSTREAM)
-            found += referenced.records
+            if ids := {name for one, name in targets if one == kind}:
+                referenced = await self.records.referenced(query, page.records, kind, ids)
+                if failures_among(referenced.warnings):
+                    raise RequestError(NO_UPSTREAM)
+                found += referenced.records
         return found
 
 
@@ -338,50 +274,22 @@ def _is_for_file(ask: AskChart) -> bool:
     return is_plain and search.types == ("Binary",) and [name for name, _ in search.parameters] == ["_id"]
 
 
-def _has_filters(ask: AskChart) -> bool:
-    """Return whether a search selects records by what they say."""
-    return any(name not in ("_id", "_sort") for name, _ in ask.search.parameters)
+def _is_free(rules: Chart, guest: Guest) -> bool:
+    """Return whether the needed access would be allowed, without using up any of what the patient has granted."""
+    request = guest.needed[0].operation
+    decision = rules.decide(guest.requester, request)
+    has_conditions = bool(decision.conditions) or decision.consent_id in rules.held.conditional
+    return may_lease(rules, guest.requester, request) and not has_conditions
 
 
-def _part(ask: AskChart) -> Slice:
-    return Slice(ask.search.start, ask.search.count)
-
-
-def _discloses_ranks(ask: AskChart) -> bool:
-    """Return whether the reply reveals the sort keys of all results, so that the access must cover them all."""
-    return ask.sort is not None and ask.names is None
-
-
-def _valid_parameters(
-    interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]
-) -> Sequence[tuple[str, str]]:
-    """Return the parameters for the upstream server. Refuse any that is not a plain filter or a sort order."""
-    for kind in types if given else ():
-        if "search-type" not in interface.types[kind].interactions:
-            raise unsupported("_type")
-        accepted = parse(interface, kind, given, is_strict=True, patient=NOBODY).parameters
-        for name, value in given:
-            if (value and (name, value) not in accepted) or (len(types) > 1 and name not in _FOR_ALL_TYPES):
-                raise unsupported(name)
-    return [(name, value) for name, value in given if value]
-
-
-def _stable_part(search: AskRecords) -> AskRecords:
-    """Return the part of a request that is the same before and after the chain has decided."""
-    return replace(search, note=b"", slips=(), asked_ms=Millis(0))
-
-
-def _record_terms(request: AccessRequest) -> bytes:
-    """Encode the part of an access request that describes the records, without the fields that the reader fills in."""
-    own = {"reader_eph_x25519": Bytes32(bytes(32)), "pop": Bytes64(bytes(64)), "not_after_ms": Millis(0)}
-    return encode(replace(request, reason_commit=None, **own))
-
-
-def _hash(item: ExtractedResource) -> Bytes16:
-    return Bytes16(sha256(item.data)[:16])
+def _counted(read: _Read, page: Page | None) -> Sequence[str] | None:
+    """Return the results to which an offer is limited. After a failure, the next attempt may rightly find more."""
+    if page is None or _is_for_file(read.ask) or any(is_lease(one.operation) for one in read.guest.needed):
+        return None
+    return None if failures_among(one for one in page.warnings if one not in _LASTING) else page.order
 
 
 def _listing(ask: AskChart, page: Page, ranking: Ranking | None) -> tuple[tuple[str, tuple[str, ...]], ...]:
     """Return the name and rank of every result, which only the first page has."""
-    keys = page.order if ask.names is None else ()
+    keys = page.order if ask.names is None and not _is_for_file(ask) else ()
     return tuple((listed_name(ask.search.pid, key), () if ranking is None else ranking.ranks[key]) for key in keys)

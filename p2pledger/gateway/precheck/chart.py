@@ -134,6 +134,14 @@ class Chart:
         """Return this chart for a reader whose leases the policies have admitted in these cases."""
         return replace(self, judge=replace(self.judge, leased=cases))
 
+    def before(self, cases: Sequence[Case]) -> "Chart":
+        """Return this chart for a reader who has just been allowed accesses in these cases, which count only once."""
+
+        async def load() -> Chart:
+            return (await self.load()).before(cases)
+
+        return replace(self, judge=self.judge.before(cases), load=load) if cases else self
+
     async def with_policies(self, requester: Requester, index: ChartIndex) -> "Chart":
         """Have a node say which of these records the policies refuse, if there is no copy. Raises NO_LEDGER."""
         chart = self
@@ -183,7 +191,7 @@ class Chart:
 
         `ordinary` is the index of an imaginary record without labels, such as any chart might have.
         """
-        if requester.purpose == "BTG":
+        if requester.purpose == "BTG" or requester.is_proxy:
             return bool(self.trials(requester, ordinary))
         query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
         return query.normal().extent != "none" or query.sensitive().extent != "none"

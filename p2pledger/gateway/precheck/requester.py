@@ -8,6 +8,7 @@ from p2pledger.client.drafts import Draft
 from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity.directory import Identity
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.judge.readers import Applicant, QueuedReader
 from p2pledger.primitives.crypto import SigningKey
@@ -51,10 +52,14 @@ class Requester:
     queued: QueuedReader | None = None
     """The reader's entry in the staff list, while it waits for the chain."""
     is_over_quota: bool = False
-    is_proxy: bool = False
-    """Whether this guest may read for the patient whom the request names, and so needs no consent."""
+    proxy: Identity | None = None
+    """The guest's identity, if they may read for the patient whom the request names, and so need no consent."""
+
+    @property
+    def is_proxy(self) -> bool:
+        return self.proxy is not None
 
     @property
     def applicant(self) -> Applicant:
         """The signers of this reader's requests, as the judge takes them."""
-        return Applicant(self.guest_key or self.keys.account, self.reader, self.colleague, self.queued)
+        return Applicant(self.guest_key or self.keys.account, self.reader, self.colleague, self.queued, self.proxy)

@@ -9,12 +9,14 @@ patient; a source that fails is named in a warning.
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import trio
 
 from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -187,11 +189,12 @@ class MergedReader:
         """Return the other sources' records that a search of a directory type by `_id` alone names."""
         if resource_type not in CORE_DIRECTORY or [name for name, _ in parameters] != ["_id"]:
             return []
-        found = list[GrantedRecord]()
-        for source in self.others:
-            ids = [one for one in parameters[0][1].split(",") if self._source_of(one) is source]
-            found += await self._read_other(query, source, resource_type, ids)
-        return found
+        named = {
+            at: [x for x in parameters[0][1].split(",") if self._source_of(x) is one]
+            for at, one in enumerate(self.others)
+        }
+        steps = [partial(self._read_other, query, self.others[at], resource_type, ids) for at, ids in named.items()]
+        return [record for found in await gather(steps, len(steps)) for record in found]
 
     async def _locations(self, query: RecordQuery, source: ChartSource, names: Collection[str]) -> dict[str, Location]:
         """Return where the reader has met these records, unless the request says in which chart of a vault to look."""

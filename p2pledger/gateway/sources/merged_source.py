@@ -19,6 +19,7 @@ from p2pledger.gateway.errors import INTERNAL_ERROR, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.search.paging import WHOLE, Slice
 from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.sources.patience import Patience
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource
@@ -80,6 +81,7 @@ class ChartSource:
     timeout_s: float = math.inf
     links: TableLinks | None = None
     """For another gateway. A vault's reader checks its own links."""
+    _patience: Patience = field(default_factory=Patience)
 
     def merged_name(self, name: str) -> str:
         """Return the name in the merged order for a name in this source's order. Both begin with the type."""
@@ -105,8 +107,10 @@ class ChartSource:
             if translated is None:
                 return SourceAnswer(self)
             parameters = translated
+        # A vault needs its time to turn to a failover replica, and an emergency waits for everything.
+        gets_full_time = self.base is None or self.aliases is None or search.query.named_purpose == "BTG"
         try:
-            with trio.fail_after(self.timeout_s):
+            with trio.fail_after(self.timeout_s) if gets_full_time else self._patience.waiting(self.timeout_s):
                 is_settled = self.links is None or await self.links.ask_source(search.query, search.patient)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
             doubts = [] if is_settled else await self._compare_record(search)

@@ -373,7 +373,7 @@ class OverlayReader:
                 shared = self.authoriser.shared_lookups(query, requester, patient)
                 return await self.authoriser.predict(chart, requester, patient, await find(patient), shared)
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
-        if query.only_reads and chart.rules.is_closed_by_merge(requester):
+        if query.only_reads and query.guest is None and chart.rules.is_closed_by_merge(requester):
             raise refusal_by_merge(query, await self.authoriser.directory.member(query.caller))
         await self.authoriser.refuse_chart(query)
 
@@ -391,7 +391,8 @@ class OverlayReader:
                 [one.shares[0].place for one in some if one.shares[0].prediction is prediction]
                 for some in (wanted, counted)
             )
-            verdicts[prediction] = await self.authoriser.decide(query, patient, prediction, shown or in_total)
+            told = in_total if query.guest is not None and query.guest.gets_ranks else shown or in_total
+            verdicts[prediction] = await self.authoriser.decide(query, patient, prediction, told)
             if verdicts[prediction].is_refusal:  # An empty list would mislead the reader.
                 await self.authoriser.refuse_chart(query)
         verdicts |= await self._matcher.decide(query, (share for one in counted for share in one.shares[1:]))

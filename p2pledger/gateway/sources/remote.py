@@ -3,10 +3,14 @@
 A record can be read by its id only after a search has shown it, because an id does not say whose log to write to.
 """
 
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_field
+from functools import partial
 from secrets import token_bytes
+from typing import TypeVar
 
 import httpx2
 import trio
@@ -27,7 +31,14 @@ from p2pledger.gateway.disclosure.second_signature import requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
-from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, NOT_SUPPORTED, Exchange, OldRelease
+from p2pledger.gateway.federation.exchange import (
+    NO_REMOTE_GATEWAY,
+    NOT_SUPPORTED,
+    Exchange,
+    OldRelease,
+    SignedLeases,
+    with_search,
+)
 from p2pledger.gateway.federation.files import FileExchange
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.people.member_directory import MemberDirectory
@@ -35,6 +46,7 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import REMOTE, SHARED_TYPES
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
+from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import Fault, RequestError
@@ -44,8 +56,13 @@ from p2pledger.http.federation_wire import (
     THE_PATIENT,
     AskChart,
     AskRecords,
+    ChartOffer,
     ChartPage,
+    Extent,
     FindPatient,
+    ListedPage,
+    ReadChart,
+    RecordsRequest,
     listed_name,
 )
 from p2pledger.primitives.errors import InvalidInput
@@ -63,7 +80,12 @@ _NO_DISCOVERY = Fault(
 _NO_FILES = Fault(404, "not-supported", "The other organisation's gateway is too old to send files.")
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
 _NO_DIRECTIVES = "Advance directives are not included, because the other organisation's gateway is too old."
+_LISTED_NAME = re.compile("[A-Za-z]+/[0-9a-f]{16}")
 _DENIALS_MAX = 100_000
+_FOUND_MAX, _FOUND_MS = 10_000, 60_000
+_OLD_RELEASE_MS = 60_000
+"""How long a gateway that lacks the newest routes is asked in the older way only."""
+T = TypeVar("T")
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
 """The grant for a chart that the other member has searched, even if it has found nothing."""
 
@@ -114,9 +136,17 @@ class RemoteGatewayReader:
     locator: Locator = field(default_factory=Locator)
     _denied: TTLCache[tuple[bytes, str, bytes, str | None], bool] = field(init=False)
     """The denials that were logged, by reader, purpose and pid."""
+    _found: TTLCache[object, bytes] = field(init=False)
+    """The pids that the other gateway has lately found, for each reader, purpose and patient."""
+    _old_routes: TTLCache[str, bool] = field(init=False)
+    _leases: SignedLeases = field(default_factory=SignedLeases)
+    _flights: SingleFlight = field(default_factory=SingleFlight)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "_denied", TTLCache(_DENIALS_MAX, DENIAL_EVERY_MS, self.directory.ledger.time.now_ms))
+        now_ms = self.directory.ledger.time.now_ms
+        object.__setattr__(self, "_denied", TTLCache(_DENIALS_MAX, DENIAL_EVERY_MS, now_ms))
+        object.__setattr__(self, "_found", TTLCache(_FOUND_MAX, _FOUND_MS, now_ms))
+        object.__setattr__(self, "_old_routes", TTLCache(1, _OLD_RELEASE_MS, now_ms))
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
@@ -154,7 +184,8 @@ class RemoteGatewayReader:
         asking = (Bytes16(self.remote.organisation), requester.keys.account, Bytes16(pid), requester.purpose)
         request = AskRecords(*asking, Millis(query.now_ms), ("Binary",), (("_id", identifier),))
         try:
-            file = await FileExchange(exchange, self.file_space).fetch(AskChart(request))
+            message = self._message(query, exchange, AskChart(request), Extent())
+            file = await self._by_newest_route(FileExchange(exchange, self.file_space).fetch, message)
         except OldRelease as error:
             raise RequestError(_NO_FILES) from error
         page = gate.select_granted(query, [] if file is None else [_SEARCHED.for_file(file, location.patient)])
@@ -163,7 +194,24 @@ class RemoteGatewayReader:
         return page
 
     def _exchange(self, requester: Requester) -> Exchange:
-        return Exchange(self.http, self.remote.base, self.directory.ledger.founding.chain, self.decisions, requester)
+        chain = self.directory.ledger.founding.chain
+        return Exchange(self.http, self.remote.base, chain, self.decisions, requester, self._leases)
+
+    def _message(self, query: RecordQuery, exchange: Exchange, ask: AskChart, extent: Extent) -> ReadChart:
+        """Return a request that may use a lease, unless we know that the chain could not decide on it now."""
+        requester = exchange.requester
+        may_lease = query.may_lease and not (self.decisions.is_degraded or requester.is_waiting)
+        until_ms = query.ends_ms(self.directory.ledger.epochs.charters.newest.parameters.extended.lease_ms)
+        until_ms, is_narrow = until_ms if may_lease else 0, bool(requester.role_limits.types)
+        return ReadChart(ask, exchange.secret.public, self._leases.sender, Millis(until_ms), is_narrow, extent)
+
+    async def _by_newest_route(self, fetch: Callable[[RecordsRequest], Awaitable[T]], message: ReadChart) -> T:
+        """Carry out a request, or else the bare one that releases 0.3.0 and 0.4.0 know, which lists all results."""
+        if self.remote.base not in self._old_routes:
+            with suppress(OldRelease):
+                return await fetch(message)
+            self._old_routes[self.remote.base] = True
+        return await fetch(message.ask)
 
     async def referenced(
         self,
@@ -230,6 +278,7 @@ class RemoteGatewayReader:
             request = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
             shown = await self._search(_Search(query, patient, exchange, request, part, pid is not None))
         if shown is None:
+            self._found.pop(_visit(requester, patient), None)
             raise refusal(query, member)
         locations = {
             f"{kind or ''}/{name}": Location(patient, name_of(item))
@@ -258,6 +307,11 @@ class RemoteGatewayReader:
         pid = await self.directory.pid_at(remote.organisation, remote.people, patient) if remote.people else None
         if pid is not None or not remote.identifiers:
             return pid
+        visit = _visit(exchange.requester, patient)
+        return self._found.get(visit) or await self._flights.run(visit, partial(self._find, query, exchange, patient))
+
+    async def _find(self, query: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
+        remote = self.remote
         identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, remote.identifiers)
         requester, asked_ms = exchange.requester, Millis(query.now_ms)
         request = FindPatient(
@@ -269,22 +323,30 @@ class RemoteGatewayReader:
             raise RequestError(_NO_DISCOVERY) from error
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)
+        if found.pid is not None:
+            self._found[_visit(requester, patient)] = found.pid
         return found.pid
 
     async def _search(self, search: _Search) -> Page | None:
         """Return a page of results, or None if the reader may see nothing."""
         part, request = search.part, search.request
         sort = None if part.ranking is None else part.ranking.sort
+        is_whole = search.query.caller.scopes.depend_on_content  # The other gateway does not know the reader's limits.
+        if is_whole or part.order is not None:
+            ask, extent = AskChart(request, sort, None if part.order is None else tuple(part.keys)), Extent()
+        else:
+            ask = AskChart(replace(request, start=part.start, count=part.count), sort)
+            extent = Extent(
+                part.enough, tuple(bytes.fromhex(key.partition("/")[2]) for key in part.listed), part.latest
+            )
         try:
-            if search.query.caller.scopes.depend_on_content:  # The other gateway does not know the reader's limits.
-                return self._select_page(search, await self._fetch(search, AskChart(request, sort)))
-            if part.order is not None:
-                page = await self._fetch(search, AskChart(request, sort, tuple(part.keys)))
-                return self._select_page(search, page)
-            page = await self._fetch(search, AskChart(replace(request, start=part.start, count=part.count), sort))
+            message = self._message(search.query, search.exchange, ask, extent)
+            page = await self._by_newest_route(partial(self._fetch, search), message)
         except OldRelease:
             return await self._search_old_release(search)
-        return None if page is None else await self._first_page(search, page)
+        if page is None or is_whole or part.order is not None:
+            return self._select_page(search, page)
+        return await self._first_page(search, page)
 
     async def _search_old_release(self, search: _Search) -> Page | None:
         """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
@@ -300,18 +362,20 @@ class RemoteGatewayReader:
         warning = f"The other organisation's gateway is too old to serve these types: {missing}."
         return shown.with_warnings([warning])
 
-    async def _fetch(self, search: _Search, request: AskChart | AskRecords) -> ChartPage | None:
-        """Request an offer, have the chain decide on it, and return the reply. Return None if nothing may be shown."""
+    async def _fetch(self, search: _Search, request: RecordsRequest) -> ListedPage | None:
+        """Ask for records, and have the chain decide on any offer. Return None if nothing may be shown."""
         if not search.is_known:
-            await search.exchange.offer(_without_filters(request))
+            await search.exchange.ask(with_search(request, replace(search.request, parameters=())))
             await self.timing.wait()
             return None
-        offered = await search.exchange.offer(request)
+        offered = await search.exchange.ask(request)
+        if not isinstance(offered, ChartOffer):
+            return offered
         if not offered.should_allow and self._is_logged(search):
             await self.timing.wait()
             return None
         began = trio.current_time()
-        page = await search.exchange.accept(request, offered.offer)
+        page = await search.exchange.accept(request, offered.offer, search.exchange.ask)
         if page is None:
             self.timing.record(trio.current_time() - began)
         return page
@@ -324,9 +388,13 @@ class RemoteGatewayReader:
         self._denied[key] = True
         return False
 
-    async def _first_page(self, search: _Search, reply: ChartPage) -> Page:
-        """Return a page that the other gateway has cut from the results, all of which it lists."""
+    async def _first_page(self, search: _Search, listed_page: ListedPage) -> Page:
+        """Return a page that the other gateway has cut from the results that it lists."""
+        reply, is_cut = listed_page.chart, listed_page.is_cut
         ranking, (records, warnings) = search.part.ranking, self._granted(search, reply)
+        listed = [Unopened(key) for key, _ in reply.listing if key not in search.part.listed]
+        if not all(_LISTED_NAME.fullmatch(one.key) for one in listed):
+            raise RequestError(NO_REMOTE_GATEWAY)
         if ranking is not None:
             if any(len(rank) != ranking.width for _, rank in reply.listing):
                 raise RequestError(NO_REMOTE_GATEWAY)
@@ -335,14 +403,16 @@ class RemoteGatewayReader:
         async def open_page(wanted: Sequence[Unopened], counted: Sequence[Unopened]) -> Opened:
             return Opened(records, [_SEARCHED])
 
-        listed = [Unopened(key) for key, _ in reply.listing]
-        return (await gate.select(search.query, listed, search.part, open_page)).with_warnings(warnings)
+        page = await gate.select(search.query, listed, search.part, open_page)
+        if is_cut and (search.part.enough is None or not page.order):
+            raise RequestError(NO_REMOTE_GATEWAY)
+        return replace_field(page.with_warnings(warnings), is_cut=is_cut)
 
-    def _select_page(self, search: _Search, reply: ChartPage | None) -> Page | None:
+    def _select_page(self, search: _Search, reply: ListedPage | None) -> Page | None:
         """Select the page from a reply, which may hold more records than the page does."""
         if reply is None:
             return None
-        records, warnings = self._granted(search, reply)
+        records, warnings = self._granted(search, reply.chart)
         page = gate.select_granted(search.query, search.part.ranked(records), search.part, [_SEARCHED])
         return page.with_warnings(warnings)
 
@@ -360,10 +430,8 @@ class RemoteGatewayReader:
         return records, warnings
 
 
-def _without_filters(request: AskChart | AskRecords) -> AskChart | AskRecords:
-    if isinstance(request, AskChart):
-        return replace(request, search=replace(request.search, parameters=()))
-    return replace(request, parameters=())
+def _visit(requester: Requester, patient: str) -> Hashable:
+    return requester.keys.account, requester.colleague, requester.purpose, patient
 
 
 def _records(encoded: Sequence[bytes], resource_types: Collection[str]) -> tuple[list[ExtractedResource], list[str]]:

@@ -7,7 +7,7 @@ from typing import Literal
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import Verdict
 from tests.privacy.oracle.expectations import OPTIONAL, Needs, Oracle
-from tests.privacy.oracle.records import OURS, Record
+from tests.privacy.oracle.records import OURS, THEIRS, Record
 from tests.privacy.oracle.state import State
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
@@ -76,11 +76,12 @@ class Judge:
         may_share = settings.leases == "trusting" and not caller.is_patient and caller.purpose != "BTG"
         if not may_share or isinstance(exchange.query, _NEVER_SHARES):
             return
+        leasing = (OURS,) if settings.other_is_old or settings.in_vault(THEIRS) else (OURS, THEIRS)
         before = [one for one in self.transcript.before(exchange) if one.ask.gateway == exchange.ask.gateway]
         since_s = max(exchange.start_s - SHARED_S, exchange.started_s, *(one.end_s for one in before if one.written))
         own = [one.start_s for one in before if one.ask.caller.subject == caller.subject and one.end_s > since_s]
         for earlier in self.transcript.states_between(max(since_s, min(own)), exchange.start_s) if own else ():
-            if unseen := frozenset(one for one in now.records[len(earlier.records) :] if one.site == OURS):
+            if unseen := frozenset(one for one in now.records[len(earlier.records) :] if one.site in leasing):
                 fresh, stale = self.oracle(now), self.oracle(replace(now, unseen=unseen))
                 has_links = any(one.links for one in unseen)
                 may_hide = has_links and any(

@@ -7,6 +7,7 @@ import pytest
 
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import RunningGateway
+from p2pledger.health.access.leases import is_opening
 from p2pledger.http.federation_wire import PATH, AskRecords, sign_request
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -37,11 +38,12 @@ async def test_staff_of_another_member_see_what_a_consent_to_that_member_shows(p
     assert answer.json()["entry"][0]["fullUrl"] == f"{door.url}/at/city/Observation/pulse"
     lines = [(line.organisation, line.decision, line.n_records) for line in place.log("ann")]
     theirs = door.wallet.organisation
-    assert lines == [(theirs, Code.E_NO_CONSENT, 1), (theirs, 0, 2)]
+    assert lines == [(theirs, Code.E_NO_CONSENT, 1), (theirs, 0, 1)] and is_opening(place.log("ann")[1])
     assert (await place.get("Observation?patient=ann")).status_code == 403
 
 
-async def test_a_page_is_an_access_of_its_own(place: Place, door: NextDoor) -> None:
+@pytest.mark.usefixtures("without_leases")
+async def test_without_leases_a_page_is_an_access_of_its_own(place: Place, door: NextDoor) -> None:
     place.consent("ann", to=place.homes[1])
     first = await door.get("Observation?patient=ann&_count=1")
     (following,) = [link["url"] for link in first.json()["link"] if link["relation"] == "next"]
@@ -63,14 +65,16 @@ async def test_a_record_is_found_while_its_chart_is_read(place: Place, door: Nex
 @pytest.mark.parametrize(
     "path", ["Observation?patient=ann", "Observation?patient=ann&_id=virus", "Patient/ann/$everything"]
 )
+@pytest.mark.usefixtures("without_leases")
 async def test_another_member_is_told_nothing_of_a_hidden_record(place: Place, door: NextDoor, path: str) -> None:
     """Two hospitals that differ in one record give the same answer, and ask the chain for the same."""
     place.consent("ann", to=place.homes[1])
+    await door.get("Goal?patient=ann")  # The first search also logs the visit.
     with_it = await door.get(path)
     del place.behind.records["Observation", "virus"]
     without = await door.get(path)
     assert (with_it.status_code, shown(with_it)) == (without.status_code, shown(without))
-    first, second = [(line.decision, line.n_records, line.compartments, line.labels) for line in place.log("ann")]
+    _, first, second = [(line.decision, line.n_records, line.compartments, line.labels) for line in place.log("ann")]
     assert first == second
 
 
@@ -80,9 +84,12 @@ async def test_breaking_the_glass_works_at_other_members_too(place: Place, door:
     headers = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
     answer = await door.get("Observation?patient=ann", **place.token("dr-klein", **claims), **headers)
     assert set(ids(answer)) == {"pulse", "weight", "virus"}
-    assert [(line.purpose, line.decision) for line in place.log("ann")] == [("BTG", 0)]
-    (slip,) = await place.running.directory.custodian.slips(place.people["ann"].did)
-    assert "unconscious" in slip
+    assert [(line.purpose, line.decision, line.n_records) for line in place.log("ann")] == [
+        ("BTG", 0, 1),
+        ("BTG", 0, 3),
+    ]
+    slips = await place.running.directory.custodian.slips(place.people["ann"].did)
+    assert ["unconscious" in one for one in slips] == [True, True]
 
 
 async def test_only_readers_of_welcome_members_are_answered(place: Place, door: NextDoor) -> None:

@@ -76,6 +76,7 @@ def cut_off(monkeypatch: pytest.MonkeyPatch, status: int | None = None) -> None:
     monkeypatch.setattr(exchange, "post", posted)
 
 
+@pytest.mark.usefixtures("without_leases")
 async def test_records_come_in_clinical_order_each_with_its_custodian(place: Place, lake: Place) -> None:
     place.consent("17", to=lake.home)
     answer = await lake.get(SEARCH)
@@ -83,7 +84,11 @@ async def test_records_come_in_clinical_order_each_with_its_custodian(place: Pla
     assert {one["subject"]["reference"] for one in entries(answer)} == {"Patient/ann"}
     told = [(one["target"][0]["reference"], one["agent"][0]["who"]["display"]) for one in entries(answer, "include")]
     assert told == [(f"Observation/{one}", "City" if "city" in one else lake.home.card.name) for one in NEWEST_FIRST]
-    assert [(line.decision, line.n_records) for line in (*place.log("17"), *lake.log("ann"))] == [(0, 3), (0, 2)]
+    assert [(line.decision, line.n_records) for line in (*place.log("17"), *lake.log("ann"))] == [
+        (0, 1),
+        (0, 3),
+        (0, 2),
+    ]
     chart = await lake.get("Patient/ann/$everything")
     assert matches(chart)[:5] == ["ann", *NEWEST_FIRST[:4]] and len(matches(chart)) == 8
     assert (await lake.get("Encounter/at-city.5")).json()["meta"]["source"] == f"{place.url}/Encounter/5"

@@ -1,4 +1,4 @@
-"""Write the replies to other members' gateways. Records are encrypted to the key that the chain has for the access."""
+"""Write the replies to other members' gateways. Records are encrypted to the reader's key."""
 
 from collections.abc import Sequence
 from itertools import chain
@@ -18,6 +18,7 @@ from p2pledger.http.federation_wire import (
     OCTETS,
     ChartOffer,
     ChartPage,
+    ListedPage,
     Offer,
     PatientFound,
     RecordsPage,
@@ -32,11 +33,20 @@ def message_reply(message: Offer | ChartOffer | PatientFound) -> HttpReply:
     return HttpReply(encode(message), media_type=OCTETS)
 
 
+def listed_page_reply(urls: BaseUrls, disclosure: Disclosure) -> HttpReply:
+    """Return a page of records, with the list of results and the directory records that the page refers to."""
+    return _sealed(disclosure, ListedPage(_chart_page(urls, disclosure), disclosure.is_cut))
+
+
 def chart_page_reply(urls: BaseUrls, disclosure: Disclosure) -> HttpReply:
-    """Return a page of records, with the list of all results and the directory records that the page refers to."""
+    """Return the same in the form for browsers, and for releases 0.3.0 and 0.4.0."""
+    return _sealed(disclosure, _chart_page(urls, disclosure))
+
+
+def _chart_page(urls: BaseUrls, disclosure: Disclosure) -> ChartPage:
     directory = tuple(urls.rewritten(one.item.data) for one in disclosure.released.included)
     warnings = (*disclosure.released.warnings, *disclosure.further_warnings)
-    return _sealed(disclosure, ChartPage(_page(urls, disclosure.released, warnings), disclosure.listing, directory))
+    return ChartPage(_page(urls, disclosure.released, warnings), disclosure.listing, directory)
 
 
 def records_page_reply(urls: BaseUrls, disclosure: Disclosure) -> HttpReply:
@@ -77,5 +87,5 @@ def _page(urls: BaseUrls, released: Released, warnings: Sequence[str]) -> Record
     return RecordsPage(tuple(map(urls.rewritten, items)), released.total or 0)
 
 
-def _sealed(disclosure: Disclosure, page: RecordsPage | ChartPage) -> HttpReply:
+def _sealed(disclosure: Disclosure, page: RecordsPage | ChartPage | ListedPage) -> HttpReply:
     return HttpReply(encode(SealedPage(seal_to(disclosure.reader_key, encode(page)))), media_type=OCTETS)

@@ -1,12 +1,11 @@
 """Track one open lease: what it covers, and how recently the organisation's node has confirmed it."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from math import inf
 
 import trio
 
-from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure.leases.unnamed import UNNAMED, is_unnamed, named_in, names_more
 from p2pledger.gateway.people.enrolment import Replies
@@ -49,9 +48,8 @@ class Lease:
 
     request: AccessRequest
     applicant: Applicant
-    ledger: LedgerClient
-    """A ledger client that acts as the reader."""
-    node: Node
+    recheck: Callable[[bytes], Awaitable[Code]]
+    """Asks our own node whether it still allows the access with this id."""
     trust_s: float
     """How long a confirmation from the node stays valid."""
     confirmed_s: float
@@ -135,11 +133,11 @@ class Lease:
     async def _check(self) -> None:
         asked_s, self.lookups = trio.current_time(), Lookups()
         try:
-            code = await self.ledger.recheck_access(self.request.access_id, self.node)
+            code = await self.recheck(self.request.access_id)
         except FAULTS:
             code = Code.E_STALE
         if code is not Code.OK:
-            has_run_out = code is Code.E_EXPIRED and self.ledger.time.now_ms() >= self.request.not_after_ms
+            has_run_out = code is Code.E_EXPIRED and self.last_chart.now_ms() >= self.request.not_after_ms
             self.is_over, self.is_denied = True, code not in NO_VERDICT and not has_run_out
         else:
             self.confirmed_s = asked_s

@@ -5,8 +5,9 @@ If no lease is available, the caller asks the chain about the single answer inst
 """
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import trio
 
@@ -26,7 +27,7 @@ from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import Code, StoreError
 from p2pledger.records.chart_index import ChartIndex
 
 OPEN_MAX = 8_192
@@ -43,7 +44,7 @@ class Visit(Value, frozen=True):
 
     @property
     def key(self) -> _Key:
-        return self.requester.keys.account, self.requester.purpose, self.patient
+        return self.requester.guest_key or self.requester.keys.account, self.requester.purpose, self.patient
 
 
 @dataclass(slots=True)
@@ -79,14 +80,15 @@ class Leases:
 
     def all(self) -> list[Lease]:
         """Forget the leases that have ended, and return the others, newest last."""
-        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := self._usable(some)))
+        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := self.usable(some)))
         return [lease for some in self._open.values() for lease in some]
 
     def of(self, visit: Visit) -> list[Lease]:
         """Return the leases that a visit could use, before they are confirmed."""
-        return self._usable(self._open.get(visit.key, ()) if self._is_connected else ())
+        return self.usable(self._open.get(visit.key, ()) if self._is_connected else ())
 
-    def _usable(self, leases: Sequence[Lease]) -> list[Lease]:
+    def usable(self, leases: Sequence[Lease]) -> list[Lease]:
+        """Return those of these leases that have not ended."""
         now_ms, owner = self.directory.ledger.time.now_ms(), self.details.chains.stores.owner
         return [one for one in leases if not one.is_over and now_ms < one.request.not_after_ms and one.owner == owner]
 
@@ -120,7 +122,7 @@ class Leases:
         """
         while True:
             before = self._open.get(visit.key)
-            used, left = await self._existing(visit, chart, index)
+            used, left = await self.existing(visit, chart, index)
             if left and (opening := self._opening.get(visit.key)) is not None:
                 rounds.leave()
                 await opening.decided.wait()
@@ -139,7 +141,7 @@ class Leases:
         places = frozenset(range(len(index.entries))).difference(left)
         return replace(opened, places=places, access_ids=tuple(one.request.access_id for one in used), leases=(*used,))
 
-    async def _existing(self, visit: Visit, chart: Chart, index: ChartIndex) -> tuple[list[Lease], list[int]]:
+    async def existing(self, visit: Visit, chart: Chart, index: ChartIndex) -> tuple[list[Lease], list[int]]:
         """Return the confirmed leases that cover some of the records, and the places of the other records."""
         used, left = list[Lease](), list(range(len(index.entries)))
         for lease in self.of(visit):
@@ -150,23 +152,28 @@ class Leases:
                 left = others
         return used, left
 
+    def can_open(self, visit: Visit, chart: Chart) -> bool:
+        """Return whether the chain could decide on a new lease now."""
+        return self._is_connected and not (visit.requester.is_waiting or chart.is_waiting)
+
     async def _open_new(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
         """Ask the chain for leases on these records. Return its decision with those that it allows, or else None."""
-        if not self._is_connected or visit.requester.is_waiting or chart.is_waiting:
+        if not self.can_open(visit, chart):
             return None
         opening = self._opening[visit.key] = _Opening()
         try:
-            requests = await self._plan_requests(visit.requester, chart, index)
+            requests = await self.plan_requests(visit.requester, chart, index)
             opened = await self._submit(visit.requester, chart, requests) if requests else None
             if opened is not None and opened.leases:
                 opening.is_allowed = True
-                self._add(visit, opened.leases)
+                self.add(visit, opened.leases)
             return opened
         finally:
             del self._opening[visit.key]
             opening.decided.set()
 
-    async def _plan_requests(self, requester: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
+    async def plan_requests(self, requester: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
+        """Return the requests for leases on all these records, or none if any needs a decision of its own."""
         ledger = self.directory.ledger
         ends_ms = ledger.time.now_ms() + self.length_ms
         if requester.caller is not None:
@@ -181,16 +188,33 @@ class Leases:
         checks = await chart.check(requester, [one.operation for one in requests])
         return [] if any(one.code for one in checks) else requests
 
-    async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> AccessOutcome | None:
-        assert self.own is not None
+    async def begin(
+        self,
+        requester: Requester,
+        chart: Chart,
+        requests: Sequence[Request],
+        recheck: Callable[[bytes], Awaitable[Code]],
+    ) -> list[Lease]:
+        """Store leases that the chain has yet to allow. Return none if the store has just switched to the spool."""
         chains = self.details.chains
         store = chains.stores.current
         try:  # Store them first: after a crash, every lease that the chain has must still be closed.
             owner = await chains.begin([one.operation for one in requests])
         except StoreError as error:
             if chains.stores.current is not store:  # The spool can record this answer, under a decision of its own.
-                return None
+                return []
             raise RequestError(NOT_RECORDED, str(error)) from error
+        who, trust_s, now_s = requester.applicant, self.settings.trust_s, trio.current_time()
+        return [
+            Lease(one.operation, who, recheck, trust_s, now_s, chart, chart.case_of(requester, one.operation), owner)
+            for one in requests
+        ]
+
+    async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> AccessOutcome | None:
+        assert self.own is not None
+        recheck = partial(self.ledgers.of(requester.keys.signing).recheck_access, node=self.own)
+        if not (leases := await self.begin(requester, chart, requests, recheck)):
+            return None
         asked_s = trio.current_time()
         try:
             outcome = await self.decisions.decide(requester, requests, may_wait=False)
@@ -199,15 +223,10 @@ class Leases:
                 return None
             raise
         self.timing.record(trio.current_time() - asked_s)
-        ledger, who, trust_s = self.ledgers.of(requester.keys.signing), requester.applicant, self.settings.trust_s
-        allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
-        leases = tuple(
-            Lease(one, who, ledger, self.own, trust_s, asked_s, chart, chart.case_of(requester, one), owner)
-            for one in allowed
-        )
-        return replace(outcome, leases=leases)
+        return replace(outcome, leases=tuple(one for one in leases if one.request.access_id in outcome.access_ids))
 
-    def _add(self, visit: Visit, opened: Sequence[Lease]) -> None:
+    def add(self, visit: Visit, opened: Sequence[Lease]) -> None:
+        """Begin to use leases that the chain has allowed."""
         self._open[visit.key] = [*self.of(visit), *opened]
         self._open.move_to_end(visit.key)
         if len(self._open) > OPEN_MAX:

@@ -148,7 +148,7 @@ def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, ma
         earlier_s = max(earlier_s, _VAULT_ACCESS_S)
     elif (
         state.settings.leases != "none"
-        and site == OURS
+        and (site == OURS or not state.settings.other_is_old)
         and purpose != "BTG"
         and not isinstance(first.query, queries.Export)
     ):
