@@ -9,7 +9,8 @@ import trio
 from msgspec import structs
 
 from p2pledger.custodian.service.reader_judge import ReaderJudge
-from p2pledger.custodian.service.record_safeguards import RecordSafeguards, Related, in_compartments
+from p2pledger.custodian.service.record_safeguards import RecordSafeguards, in_compartments
+from p2pledger.custodian.service.related_classes import Related
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.records.commitments import RecordRef, record_handle

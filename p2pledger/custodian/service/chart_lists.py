@@ -121,6 +121,9 @@ class ChartLists:
         if is_lasting:
             self._listed[reader, colleague, request.question] = stamp, _by_ref(allowed)
         leaves_related_types = self._custodian is None and _limits_classes(consents, purpose)
+        if leaves_related_types:  # Then the gateway warns of what we withhold in doubt.
+            classes = (await RecordSafeguards.of(judge, purpose, None, self._vault, self.wholes)).classes
+            leaves_related_types = classes is not None and bool(classes.unidentified)
         reply = ChangedReply(allowed, stamp if is_lasting else terms, leaves_related_types, None, only_adds)
         if allowed.parts or (held.merged and judge.is_closed_by_merge(purpose)):
             merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
@@ -213,7 +216,7 @@ class ChartLists:
         return sha256(encode(facts))[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
 
     async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
-        safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self.wholes)
+        safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self._vault, self.wholes)
         return AccessPreview(judge, _terms(request), safeguards, manifests)
 
     async def page(

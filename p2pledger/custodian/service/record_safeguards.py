@@ -5,29 +5,20 @@ Both a vault's listings and the records that it hands out pass through here, so 
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from functools import partial
-from typing import NamedTuple
 
 import trio
 from msgspec import structs
 
-from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.custodian.service.chart_wholes import ChartWholes, Wholes
 from p2pledger.custodian.service.reader_judge import ReaderJudge
-from p2pledger.fhir.compartments import RELATED_CLASSES
+from p2pledger.custodian.service.related_classes import Related, RelatedClasses
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.records.manifest import ManifestEntry
+from p2pledger.records.vault import Vault
 from p2pledger.records.wholes import Whole
 from p2pledger.wallet.keyring import Custodian
-
-
-class Related(NamedTuple):
-    """The handles of the classes whose information a record of the class `other` can contain."""
-
-    classes: tuple[bytes, ...] = ()
-    compartments: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,15 +26,15 @@ class RecordSafeguards:
     """The safeguards for one reader, patient and purpose. None applies to the patient, a proxy or an emergency."""
 
     pid: bytes
-    custodian: Custodian | None = None
-    """Computes the handles of related classes. None if no consent is limited by class or compartment."""
+    classes: RelatedClasses | None = None
+    """None if no consent is limited by class or compartment."""
     wholes: Wholes = field(default_factory=dict)
 
     @staticmethod
     async def of(
-        judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None, links: ChartWholes
+        judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None, vault: Vault, links: ChartWholes
     ) -> "RecordSafeguards":
-        """Return the safeguards. A failover replica has no `custodian`, and leaves classes to the reader's gateway."""
+        """Return the safeguards. A failover replica has no `custodian`."""
         pid = judge.held.pid
         if judge.who.reader is None or purpose == "BTG":
             return RecordSafeguards(pid)
@@ -52,21 +43,22 @@ class RecordSafeguards:
         is_limited = any(one.classes is not None or one.compartments is not None for one in scopes)
         excluded = Whole.excluded_by(with_exclusions(judge.held))
         wholes = await trio.to_thread.run_sync(links.of, pid, excluded) if excluded else {}
-        return RecordSafeguards(pid, custodian if is_limited else None, wholes)
+        if not is_limited:
+            classes = None
+        elif custodian is None:
+            classes = await trio.to_thread.run_sync(RelatedClasses.at_replica, vault, pid, scopes)
+        else:
+            classes = RelatedClasses.at_custodian(custodian, pid)
+        return RecordSafeguards(pid, classes, wholes)
 
     @property
     def apply(self) -> bool:
         """Whether any safeguard applies."""
-        return self.custodian is not None or bool(self.wholes)
+        return self.classes is not None or bool(self.wholes)
 
     def related(self, entry: ManifestEntry) -> Related:
         """Return the handles that the consents must allow beside a record's own."""
-        if self.custodian is None or entry.resource_type not in RELATED_CLASSES:
-            return Related()
-        names, handle = RELATED_CLASSES[entry.resource_type], partial(self.custodian.handle, self.pid)
-        spellings = {entry.labels, tuple(sorted(label.upper() for label in entry.labels))}
-        compartments = (handle("compartment", compartment_name(one, labels)) for one in names for labels in spellings)
-        return Related(tuple(handle("class", one) for one in names), tuple(compartments))
+        return Related() if self.classes is None else self.classes.of(entry)
 
 
 def in_compartments(request: AccessRequest, related: Iterable[Related]) -> AccessRequest:

@@ -12,7 +12,8 @@ from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.reader_judge import ReaderJudge
-from p2pledger.custodian.service.record_safeguards import RecordSafeguards, Related, in_compartments
+from p2pledger.custodian.service.record_safeguards import RecordSafeguards, in_compartments
+from p2pledger.custodian.service.related_classes import Related
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent.contracts import AccessRequest
@@ -63,7 +64,7 @@ class ReleaseJudge:
         judge = await ReaderJudge.of(self.ledger(), self.cards, request.pid, reader)
         if judge.who.reader is None:
             return Code.E_CREDENTIAL
-        safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian, self.wholes)
+        safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian, self.vault, self.wholes)
         role = await self._role_limits(judge.who.reader)
         is_restricted = judge.restrict(allowed, request).code  # The request may only have declared too little.
         if role == NO_LIMITS and not (safeguards.apply or is_restricted):

@@ -1,28 +1,35 @@
 """Berg's house is down, and another custodian serves its readers from the copies (F-09)."""
 
+import json
 import math
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from dataclasses import dataclass
+from itertools import filterfalse
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.failover import FailoverReplica
+from p2pledger.custodian.service.related_classes import RelatedClasses
 from p2pledger.custodian.service.replica_handover import TERM_MS, FailoverUpdater
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
-from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
 from p2pledger.network.certificates import make_certificate
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import NodeId
+from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import seal_manifest
 from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed
+from p2pledger.vault.custodian_wire import ChangedReply, FindSharedIds, ListAllowed, ListChanged
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Question
@@ -30,7 +37,7 @@ from p2pledger.wallet.keyring import Custodian, Patient
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
 from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, StagedCustodian
 from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import PATIENT, PID
+from tests.unit.health.world import BERG, PATIENT, PID
 
 pytestmark = pytest.mark.slow
 
@@ -48,6 +55,7 @@ class Outage:
     address: VaultAddress
     briefer: FailoverUpdater
     client: CustodianClient
+    copies: MemoryStore
 
     async def brief(self) -> None:
         async with open_vault(self.address, VAULT, self.ward.chain.chain) as connection:
@@ -87,7 +95,7 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
     vault = Vault(ward.vault.store, CUSTODIAN.box, withheld=tmp_path / "withheld")
     briefer = FailoverUpdater(vault, Tables(tmp_path / "office.db", CUSTODIAN), [PARTNER.public], lambda: chain.now_ms)
     async with hospital.open():
-        yield Outage(ward, stand_in, tables, tal, briefer, CustodianClient(links, berg, id16("Berg")))
+        yield Outage(ward, stand_in, tables, tal, briefer, CustodianClient(links, berg, id16("Berg")), copies)
 
 
 async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_path: Path) -> None:
@@ -115,6 +123,47 @@ async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_pat
     assert (await outage.listed(), await refusal(hers, 0)) == (ALLERGIES - 1, Code.E_LABEL)
     assert ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
     assert (await outage.listed(), await refusal(hers, 1)) == (0, Code.E_REVOKED)
+
+
+@pytest.mark.parametrize(
+    ("hidden", "shown", "is_in_doubt"),
+    [
+        ("billing", {"Flag"}, False),
+        ("allergy", {"Invoice"}, False),
+        ("a class that she lacks", {"Flag", "Invoice"}, True),
+    ],
+)
+async def test_a_stand_in_applies_related_classes(
+    outage: Outage, hidden: str, shown: set[str], is_in_doubt: bool
+) -> None:
+    ward, client, kinds = outage.ward, outage.client, {"Flag", "Invoice"}
+    records = [{"resourceType": one, "id": one, "subject": {"reference": "Patient/ann"}} for one in sorted(kinds)]
+    data = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": [{"resource": x} for x in records]})
+    batch = prepare_bundle(
+        data.encode(), IngestContext(CUSTODIAN, capsules=ward.capsules), Patient(PID, PATIENT_BOX.public)
+    )
+    ward.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
+    assert ward.chain.submit(BERG, batch.operation) == Code.OK
+    for name in filterfalse(outage.copies.has, ward.vault.wanted()):
+        outage.copies.put(name, ward.vault.store.get(name))
+    excepted = PolicyException(classes=(CUSTODIAN.handle(PID, "class", hidden),))
+    ward.consent(ward.chart, consent_id=id16("all but one class"), compartments=None, exceptions=(excepted,))
+    await outage.brief()
+    question = ListChanged(ListAllowed(PHYSICIAN.organisation, PID, "TREAT"), b"")
+    reply = await client.links.ask(client.address, question, ChangedReply, PHYSICIAN.signing)
+    assert {one.resource_type for part in reply.allowed.parts for one in part.records} & kinds == shown
+    assert reply.limits_classes is is_in_doubt
+    async with ward.reader(ward.holders()) as ledger:
+        ticket = await ward.allowed(ledger, ChartIndex.of([batch.manifest]), declared=True)
+    source = VaultSource(client.address, PHYSICIAN.signing, ward.chain.chain, client.links)
+    for entry in batch.manifest.entries:
+        with nullcontext() if entry.resource_type in shown else pytest.raises(Rejected):
+            await source.fetch(ticket.access_id, ticket.salt, ticket.scope, [batch.manifest.ref(entry.index)])
+
+
+def test_a_class_that_the_chart_lacks_may_be_any_that_a_stand_in_cannot_identify() -> None:
+    classes = RelatedClasses(lambda kind, name: {("class", "allergy"): b"allergy"}.get((kind, name)), [b"unknown"])
+    assert {b"allergy", b"unknown"} < {*classes.of(SimpleNamespace(resource_type="Flag", labels=("N",))).classes}
 
 
 async def test_a_stand_in_confirms_no_id_because_it_may_lack_batches(outage: Outage) -> None:
