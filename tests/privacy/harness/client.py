@@ -8,6 +8,7 @@ from collections.abc import Mapping
 import trio
 
 from tests.privacy.harness import addresses, gateway, web
+from tests.privacy.harness.custodian import version_id
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.machine import START_S, now_s
 from tests.privacy.oracle.consents import EXPIRY_S
@@ -90,6 +91,12 @@ class Client:
         for (name, version), place in installation.places.items():
             names[installation.version_id(name, version, "")] = f"{name}-v{version}"
             names[place.batch_id.hex()] = "BATCH"
+        for custodian in installation.custodians.values() if installation.settings.is_narrow else ():
+            for made in (origins := custodian.visit_origins()):  # Without its narrative, a stay has no marker.
+                sent = made
+                while version_id(sent) not in names:
+                    sent = origins[sent]
+                names |= {version_id(made): names[version_id(sent)], made.batch_id.hex(): "BATCH"}
         for _, response in self._sent:  # A summary is a new document each time.
             names |= dict.fromkeys(
                 re.findall(r'urn:p2pledger:summary", ?"value": ?"([\w-]+)', str(response.body)), "SUMMARY"

@@ -168,6 +168,12 @@ class Custodian:
         manifests = self.vault.chart(self.pid(chart))
         return [(one.resource_id, RecordRef(each.batch_id, one.index)) for each in manifests for one in each.entries]
 
+    def visit_origins(self) -> dict[RecordRef, RecordRef]:
+        """Return the version from which each reduced, relabelled or updated visit in the vault was made."""
+        manifests = map(self.vault.manifest, self.vault.batches())
+        visits = ((each, one) for each in manifests for one in each.entries if one.resource_type == "Encounter")
+        return {each.ref(x.index): ref for each, x in visits if (ref := x.original or each.revisions.get(x.index))}
+
 
 def _seconds(time_ms: int) -> float:
     """Return a time as the transcript has it, early enough for no rounding to put it after the step that made it."""

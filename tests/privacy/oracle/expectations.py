@@ -155,7 +155,9 @@ class Oracle(Access):
                 }
             case queries.Read(name, version):
                 versions = [one for one in self.state.records if one.name == name and version in (None, one.version)]
-                is_served = version is None or self.state.settings.mode != "at"
+                is_served = version is None or not (
+                    self.state.settings.mode == "at" or any(map(self.has_reduced_copy, versions))
+                )
                 return {one: self._need_by_id(caller, one, located) if is_served else OPTIONAL for one in versions[-1:]}
             case queries.History(name):
                 versions = [one for one in self.state.records if one.name == name]

@@ -64,11 +64,8 @@ class Labelling:
 
     def labels(self, record: Record) -> Labels:
         """Return a version's labels. An earlier version is at least as sensitive as the current one."""
-        whole = self.whole_labels(record)
-        if not self.is_reducible(record):
-            return whole
-        direct = self.looked_up(record)._by_step[0][record.name] | self.own_labels(record)
-        return direct | whole.in_doubt if self.state.settings.in_vault(record.site) else direct
+        step = 0 if self.is_reducible(record) else -1
+        return self.looked_up(record)._by_step[step][record.name] | self.own_labels(record)
 
     def whole_labels(self, record: Record) -> Labels:
         """Return the labels of a version from which nothing is left out."""
@@ -76,6 +73,11 @@ class Labelling:
 
     def is_reducible(self, record: Record) -> bool:
         return record.is_stay and self.state.settings.is_narrow
+
+    def has_reduced_copy(self, record: Record) -> bool:
+        """A vault keeps a reduced stay as a record of its own, with its own version id and proof."""
+        is_stored = self.state.settings.in_vault(record.site) and record.name in self.state.current
+        return is_stored and self.labels(record) != self.whole_labels(record)
 
     def looked_up(self, record: Record) -> "Labelling":
         """Return the chart as the lookups for this record have seen it."""

@@ -39,7 +39,7 @@ def choose_absent(judges: Sequence[Judge]) -> tuple[frozenset[str], list[Exchang
     has_patient = any(name.startswith("Patient/") for name in absent)
     # The chain is not asked about a write, so a writer can tell whether a patient exists.
     same = [one for one in same if not (has_patient and isinstance(one.query, queries.Create | queries.Update))]
-    same = [one for one in same if not _remembers(judges[0], one, absent)]
+    same = [one for one in same if not _remembers(judges[0], one, absent) and not _proves_a_copy(judges[0], one)]
     return absent, [one for one in same if one.origin is None or one.origin in same]
 
 
@@ -93,6 +93,12 @@ def _is_comparable(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Message):  # Many are meant to meet a hidden record, and must not copy it.
         return False
     return not is_faulty and exchange.changed_s is None and not isinstance(exchange.query, _SEES_EVERYTHING)
+
+
+def _proves_a_copy(judge: Judge, exchange: Exchange) -> bool:
+    """A vault's committed bytes show that a stay is a reduced copy. Her care comes before concealing that."""
+    is_exact = isinstance(exchange.query, queries.Export | queries.Open)
+    return is_exact and any(map(judge.views(exchange)[-1].has_reduced_copy, exchange.shown))
 
 
 def _remembers(judge: Judge, exchange: Exchange, absent: Collection[str]) -> bool:
