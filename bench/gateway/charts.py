@@ -21,10 +21,10 @@ def samples() -> list[str]:
     return [text for text in texts if _patient_id(text) is not None]
 
 
-def copies(count: int) -> Iterator[tuple[str, bytes]]:
+def copies(count: int, start: int = 0) -> Iterator[tuple[str, bytes]]:
     """Yield a patient id and a Bundle for each of `count` patients."""
     known = samples()
-    for number in range(count):
+    for number in range(start, start + count):
         text = _UUID.sub(lambda found, number=number: _other(found[0], number), known[number % len(known)])  # type: ignore[misc]
         yield str(_patient_id(text)), text.encode()
 

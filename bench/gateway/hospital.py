@@ -190,13 +190,14 @@ async def made(
     modes: Sequence[str] = ("overlay",),
     settings: str = "",
     base: str = "",
+    member: str = "",
 ) -> Hospital:
-    """Set up the first member's systems, with `upstream` as its FHIR server and one gateway for each of `modes`.
+    """Set up a member's systems, by default the first's, with the FHIR server `upstream` and a gateway for each mode.
 
     `settings` is extra text for the top of `gateway.toml`. `base` is the URL under which clients know all the gateways,
     by default the first gateway's.
     """
-    member = cluster.names[0]
+    member = member or cluster.names[0]
     ports = [await free_port() for _ in range(3 + 2 * len(modes))]
     provider_port, vault_port, vault_ops, *own = ports
     issuer = Issuer(base or f"http://127.0.0.1:{own[0]}/r4")
@@ -214,7 +215,7 @@ async def made(
     )
     first = folder / "gateway-1"
     account = create(first, where, layout.genesis.read_bytes(), wallet.organisation)
-    others = ", ".join(f'"{_node(cluster, name)}"' for name in cluster.names[1:])
+    others = ", ".join(f'"{_node(cluster, name)}"' for name in cluster.names if name != member)
     text = (first / FILE).read_text().replace(f'["{where.node}"]', f'["{where.node}", {others}]')
     programs = []
     for number, (mode, port, ops) in enumerate(zip(modes, own[::2], own[1::2], strict=True), start=1):

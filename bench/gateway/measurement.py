@@ -30,7 +30,7 @@ ALONE = "the FHIR server alone"
 _REST_SAMPLES, _IN_A_ROW, _LOADED_CHARTS = 9, 10, 3
 _DELIVERY_S = 1.2
 """A gateway delivers its access details once a second."""
-_JAVA_COMPILERS = ("C1 Compiler", "C2 Compiler")
+JAVA_COMPILERS = ("C1 Compiler", "C2 Compiler")
 _FAILURES = (Unavailable, OSError, trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError)
 
 
@@ -110,12 +110,12 @@ class Measurement:
         self._alone = Way(None, hospital.upstream.url + BASE, Meter(()))
         self.ways = [self._alone]
         for setup, program in site.gateways.items():
-            meter = Meter([] if setup in site.not_started else [_pid(program)])
+            meter = Meter([] if setup in site.not_started else [pid_of(program)])
             self.ways.append(Way(setup, f"{program.url}/r4", meter, [*map(hospital.token, setup.doctors)]))
         self.failures = list[str]()
         """What has gone wrong in any part of the run."""
-        self._upstream, self._database = Meter([_pid(hospital.upstream)], _JAVA_COMPILERS), Meter(site.database)
-        self._others = Meter([_pid(hospital.vault), *hospital.cluster.pids().values()])
+        self._upstream, self._database = Meter([pid_of(hospital.upstream)], JAVA_COMPILERS), Meter(site.database)
+        self._others = Meter([pid_of(hospital.vault), *hospital.cluster.pids().values()])
 
     async def open_charts(self, warm_up: int) -> None:
         """Have two physicians open each chart for the first time, after so many openings that are not measured."""
@@ -300,6 +300,6 @@ def _working(ways: Iterable[Way]) -> Iterator[Way]:
     return (way for way in ways if not way.failure)
 
 
-def _pid(program: Program) -> int:
+def pid_of(program: Program) -> int:
     assert program.process is not None, f"{program.name} has been started"
     return program.process.pid

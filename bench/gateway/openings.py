@@ -24,13 +24,13 @@ _IN_TURN = (
 SEARCHES = len(_AT_ONCE) + len(_IN_TURN)
 
 
-async def open_chart(base: str, token: str, patient: str) -> list[Answer]:
+async def open_chart(base: str, token: str, patient: str, more: str = "") -> list[Answer]:
     """Return the answers to the twenty searches. The page size is stated, because servers' defaults differ."""
     waiting, answers = iter(_AT_ONCE), list[Answer]()
 
     async def ask(connection: Client, paths: Iterable[str]) -> None:
         for path in paths:
-            answers.append(await search(connection, f"{path}{patient}&_count=50", token))
+            answers.append(await search(connection, f"{path}{patient}&_count=50{more}", token))
 
     async with client(base) as a, client(base) as b, client(base) as c, client(base) as d:
         async with trio.open_nursery() as nursery:

@@ -113,7 +113,7 @@ async def running_site(
                 for setup, program in gateways.items():
                     nursery.start_soon(start, setup, program)
             show.step(f"{len(charts)} patients register and consent")
-            await _consent(hospital, [*charts])
+            await consent(hospital, [*charts], hospital.member)
             if "vault" in modes:
                 show.step("ingesting their charts into the vault")
                 await hospital.take_in(charts)
@@ -149,15 +149,15 @@ async def _configure(program: Program, setup: Setup, folder: Path, postgres: Any
     settings.write_text("\n".join([*lines, settings.read_text()]))
 
 
-async def _consent(hospital: Hospital, patients: Sequence[str]) -> None:
-    """Register the patients, and have each let the hospital's staff read her normal records."""
+async def consent(hospital: Hospital, patients: Sequence[str], member: str) -> None:
+    """Register the patients, and have each let this member's staff read her normal records."""
     cluster, now_ms = hospital.cluster, time.time_ns() // 1_000_000
-    wallet = cluster.wallet(hospital.member)
+    wallet, readers = cluster.wallet(hospital.member), cluster.wallet(member).organisation
     async with open_ledger(cluster.founding, cluster.addresses(), wallet.account) as ledger:
         await hospital.enter(ledger, patients)
         period, normal = (now_ms - 60_000, now_ms + DAY_MS), Scope(labels=())
         grants = (
-            (name, *grant_consent(one, wallet.organisation, (), ("TREAT",), *period, kind="organisation", scope=normal))
+            (name, *grant_consent(one, readers, (), ("TREAT",), *period, kind="organisation", scope=normal))
             for name, one in hospital.people.items()
         )
         await hospital.consent(ledger, grants)

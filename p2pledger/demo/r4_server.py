@@ -28,6 +28,8 @@ from p2pledger.http.errors import RequestError
 from p2pledger.http.server import serve_at
 
 BASE = "/fhir"
+CONTROLS = ("_count", "_start", "_total")
+"""The parameters of a search that are no filters."""
 _JSON = "application/fhir+json"
 _PAGE = 20
 _LINK = re.compile(r'"(urn:uuid:[^"]+)"')
@@ -177,15 +179,19 @@ class R4Server:
 
     async def _search(self, request: Request) -> Response:
         self._note(request)
-        query, wanted = request.query_params, request.path_params["type"]
-        found = [one for (kind, _), one in self.records.items() if kind == wanted and self.is_meant(one, request)]
-        filters = [pair for pair in query.multi_items() if pair[0] not in ("patient", "_count", "_start")]
         try:
-            found = LocalSearch.of(wanted, filters).results(found, lambda one: one.resource)
+            query, found = request.query_params, self.matches(request)
         except RequestError as ended:
             return _response(ended.fault.body, ended.fault.status)
         count, start = int(query.get("_count", _PAGE)), int(query.get("_start", 0))
         return _response(_bundle("searchset", found, request, start, count))
+
+    def matches(self, request: Request) -> Sequence[ExtractedResource]:
+        """Return the results on all pages of a search. Raise RequestError if it is not supported."""
+        wanted = request.path_params["type"]
+        found = [one for (kind, _), one in self.records.items() if kind == wanted and self.is_meant(one, request)]
+        filters = [pair for pair in request.query_params.multi_items() if pair[0] not in ("patient", *CONTROLS)]
+        return LocalSearch.of(wanted, filters).results(found, lambda one: one.resource)
 
     def is_meant(self, one: ExtractedResource, request: Request) -> bool:
         """Return whether a resource has the type and the patient that a search asks for."""
