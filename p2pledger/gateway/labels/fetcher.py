@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import inf
 from typing import TypeAlias, TypeVar
 
 import trio
@@ -33,12 +34,14 @@ from p2pledger.gateway.upstream.client import (
 )
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.upstream.scans import Scan
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
 _Found: TypeAlias = Sequence[ExtractedResource] | Fault
+_Named: TypeAlias = dict[Key, Sequence[ExtractedResource] | None]
 
 _REQUESTS_MAX = 1_000
 """The most lookups for one answer. The referrers of 5,000 observations take about half as many."""
@@ -47,6 +50,8 @@ _NAMES_AT_ONCE = 40
 """The most ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
 _QUICK_BYTES = 128 * 1024
 """Records up to this total size are processed without switching to a thread."""
+_SELDOM_USED = frozenset({"has-member", "derived-from", "focus"})
+"""The references that few of a chart's observations have, so that one search can find all of those."""
 _OPTIONAL_REFERRERS = frozenset({"Appointment", "ImagingStudy", "Procedure", "ServiceRequest", "Specimen"})
 """The referring types that are skipped if the server does not let the gateway list them. Many servers do not."""
 
@@ -79,7 +84,7 @@ class Fetcher:
         self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
         self._finds_identifiers = True
         """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
-        self._named: dict[Key, list[ExtractedResource] | None] = {}
+        self._named: _Named = {}
         """The records that were found for each id or identifier. None if the lookup has failed."""
         self._referrers = defaultdict[Key, list[Referrer]](list)
         """The records of a type that refer to a name, each with the type that its reference gives."""
@@ -144,12 +149,16 @@ class Fetcher:
     async def _find_in_directory(self, kind: str, ids: Sequence[str]) -> None:
         """Find records that many patients of a list may refer to, such as their ward, once for all who wait."""
 
-        async def find(patients: Sequence[str]) -> dict[str, dict[Key, list[ExtractedResource] | None]]:
-            await self._find_by_id(kind, ids)
-            found = {(kind, name): self._named[kind, name] for name in ids}
-            return {} if None in found.values() else dict.fromkeys(patients, found)
+        async def find(wanted: Sequence[tuple[str, ...]]) -> dict[tuple[str, ...], _Named]:
+            joint = Fetcher(self._upstream, self._patient, inf, self._listed_max, reads_files=False)
+            for batch in _batches({name for some in wanted for name in some}):
+                await joint._find_by_id(kind, batch)
+            # A Bundle's security labels count for all its records, and could stem from another patient's ward.
+            if any(found is None or any("meta" in x.around for x in found) for found in joint._named.values()):
+                return {}
+            return {some: {(kind, name): joint.named((kind, name)) for name in some} for some in wanted}
 
-        if (shared := await in_bundle((kind, *ids), self._patient, find)) is None:
+        if (shared := await in_bundle((kind, "_id"), tuple(ids), find)) is None:
             await self._find_by_id(kind, ids)
         else:
             self._named.update(shared)
@@ -223,7 +232,7 @@ class Fetcher:
 
         A short list of all such records is best: it takes one request, and also reveals references in extensions and
         by identifier, which no search parameter finds. In a longer chart we search for the references. If the server
-        cannot do that, we list the part of the chart in which they should be.
+        cannot do that, we list the part of the chart in which they should be, and as a last resort read all of it.
         """
         short = max(self._listed_max, 2 * len(targets))
         listed = self._lists[kind] if kind in self._lists else await self._list(kind, short)
@@ -237,8 +246,25 @@ class Fetcher:
             # A passing failure must not narrow the search. A server that ignores the parameter finds too much.
             if listed is TOO_MANY and (fault is SEARCH_REFUSED or fault is TOO_MANY):
                 fault = await self._search_nearby(kind, some, short)
-            if fault is not None and isinstance(await self._list(kind, self._upstream.records_max), Fault):
+            if fault is None or not isinstance(whole := await self._list(kind, self._upstream.records_max), Fault):
+                continue
+            is_lasting = whole is TOO_MANY and (fault is SEARCH_REFUSED or fault is TOO_MANY)
+            if not (is_lasting and await self._scan_for_referrers(kind, some)):
                 self._unknown_referrers.update((kind, key_of(item)) for item in some)
+
+    async def _scan_for_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> bool:
+        """Read a list that is too long to hold, and keep what refers to the targets. Return whether all was read."""
+        names = {name for item in targets for name in item.derived(RecordLinks.of).names}
+
+        def choose(items: list[ExtractedResource]) -> list[ExtractedResource]:
+            return [one for one in items if any(name in names for _, name in one.derived(referrals)[1])]
+
+        scan = Scan(self._upstream, kind, self._patient, ())
+        found = await self._request(partial(scan.select, choose))
+        if isinstance(found, Fault) or failures_among([*scan.warnings]):
+            return False
+        self._keep(Found.of(found, may_be_shared=False))
+        return True
 
     async def _search_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> Fault | None:
         """Search by each parameter that can refer to the targets, which are of one type. Return the first failure."""
@@ -246,6 +272,8 @@ class Fetcher:
         if not parameters or not all(self._upstream.traits.can_search(kind, one) for one in parameters):
             return SEARCH_REFUSED
         for parameter in parameters:
+            if len(targets) > _NAMES_AT_ONCE and await self._list_with(kind, parameter):
+                continue
             for batch in _batches({"/".join(key_of(item)) for item in targets}):
                 if isinstance(found := await self._search_chart(kind, ((parameter, ",".join(batch)),)), Fault):
                     return found
@@ -257,6 +285,23 @@ class Fetcher:
                     found = await self._search_chart(kind, filters, self._listed_max)
                     self._finds_identifiers &= not isinstance(found, Fault)
         return None
+
+    async def _list_with(self, kind: str, parameter: str) -> bool:
+        """List the records that have any reference by a seldom used parameter. Return False if that does not work.
+
+        A server that ignored `:missing` would take `false` for an id and find nothing, and labels would be lost. So it
+        must first find something for `true`.
+        """
+        known, name = self._upstream.understands_missing, f"{parameter}:missing"
+        if parameter not in _SELDOM_USED:
+            return False
+        if (is_understood := known.get((kind, parameter))) is None:
+            filters = [patient_filter(kind, self._patient), (name, "true")]
+            page = await self._request(partial(self._upstream.limited(0).exact_page, kind, filters))
+            is_understood = known[kind, parameter] = not isinstance(page, Fault) and bool(page.items)
+        if not is_understood:
+            return False
+        return not isinstance(await self._search_chart(kind, ((name, "false"),), self._listed_max), Fault)
 
     async def _search_nearby(self, kind: str, targets: Sequence[ExtractedResource], short: int) -> Fault | None:
         """List the parts of a long chart in which the targets' referrers should be. Return the first failure.
@@ -299,6 +344,8 @@ class Fetcher:
             return self._searched[kind, filters, count_max]
         if not all(self._upstream.traits.can_search(kind, name) for name, _ in (("", ""), *filters)):
             return SEARCH_REFUSED
+        if count_max is not None and count_max <= self._upstream.long_lists.get((self._patient, kind, filters), -1):
+            return TOO_MANY
         send = partial(self._send_search, kind, filters, count_max)
         found: Found | Fault = TOO_SLOW
         if self.shared is None:
@@ -328,7 +375,9 @@ class Fetcher:
             try:
                 return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
             except TooManyRecords as failure:
-                return Found((), {}, (), may_be_shared=not failure.has_warnings, is_too_long=True)
+                if count_max is not None and not failures_among(failure.warnings):
+                    upstream.long_lists[self._patient, kind, filters] = count_max
+                return Found((), {}, (), may_be_shared=not failure.warnings, is_too_long=True)
             except RequestError as failure:
                 if failure.fault is not NOT_FOUND:
                     raise

@@ -30,7 +30,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PAGE_LINK_S, PageOrders, fingerprint
-from p2pledger.gateway.search.paging import COUNTED_MAX, PAGE, PAGE_MAX, Parameters, Slice
+from p2pledger.gateway.search.paging import COUNTED_MAX, PAGE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
@@ -206,8 +206,8 @@ class SearchPages(Value, frozen=True):
         return value.replace(f"{self.urls.base}/", "") if is_reference else value
 
     def _enough(self, given: Parameters) -> int:
-        """Return how many results to count. The client's choice comes before the hospital's."""
-        choices = {"none": min(PAGE_MAX, self.counted_max), "accurate": COUNTED_MAX}
+        """Return how many results to count, if the page has fewer. The client's choice comes before the hospital's."""
+        choices = {"none": 1, "accurate": COUNTED_MAX}
         return choices.get(dict(given).get("_total", ""), self.counted_max)
 
     def _covered(self, types: Sequence[str]) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ the gateway knows only one address for a record. Responses change it back (`urls
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl, urljoin, urlsplit
 import httpx2
 import structlog
 import trio
-from cachetools import LRUCache
+from cachetools import LRUCache, TTLCache
 from msgspec import structs
 
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
@@ -80,6 +80,7 @@ _SHORT = 256 * 1024
 REDIRECTS = (301, 302, 303, 307, 308)
 REDIRECTS_MAX = 3
 _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
+_LONG_LISTS_MAX, _LONG_LIST_S = 4_096, 60.0
 _EXAMINED_BYTES_MAX = 16 * 1024 * 1024
 _OUTCOME_BYTES_MAX = 64 * 1024
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
@@ -146,7 +147,7 @@ class _CollectedPages:
         # A total may be an estimate, so only one far above the limit saves the further pages.
         is_far_over = page.next_url is not None and (page.total or 0) > 2 * self.records_max
         if is_far_over or len(self._keys) > self.records_max or self._size > RESPONSE_BYTES_MAX:
-            raise TooManyRecords(has_warnings=any(one.warnings for _, one, _ in self._pages))
+            raise TooManyRecords([text for _, one, _ in self._pages for text in one.warnings])
 
     def result(self) -> UpstreamResult:
         """Return the records in the order of their categories, whichever was answered first."""
@@ -167,9 +168,9 @@ def _keyed(page: ResultPage, start: int) -> _Keyed:
 class TooManyRecords(RequestError):
     """A search has more results than were allowed. A request that is short of memory has the same fault."""
 
-    def __init__(self, *, has_warnings: bool) -> None:
+    def __init__(self, warnings: Sequence[str] = ()) -> None:
         super().__init__(TOO_MANY)
-        self.has_warnings = has_warnings
+        self.warnings = warnings
 
 
 class Withheld(RequestError):
@@ -211,6 +212,10 @@ class Upstream:
     _logged_types: set[str] = field(default_factory=set)
     types_with_patient_lists: set[str] = field(default_factory=set)
     """The types for which the server has been seen to understand `patient=a,b` (`bundles.py`)."""
+    understands_missing: TTLCache[tuple[str, str], bool] = field(default_factory=lambda: TTLCache(256, _STATEMENT_S))
+    """By type and parameter, whether the server has been seen to understand `:missing` (`labels/fetcher.py`)."""
+    long_lists: TTLCache[Hashable, int] = field(default_factory=lambda: TTLCache(_LONG_LISTS_MAX, _LONG_LIST_S))
+    """The lookups for labels that have lately found too much, each with a number of results that it exceeds."""
 
     @property
     def bases(self) -> tuple[str, ...]:

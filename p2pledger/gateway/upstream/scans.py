@@ -75,7 +75,7 @@ class Scan:
         while page is not None:
             count += len(page.items)
             if most is not None and max(count, page.total or 0) > most:
-                raise TooManyRecords(has_warnings=False)
+                raise TooManyRecords
             kept = choose([*{name_of(one): one for one in (*kept, *self.matches(page))}.values()])
             require_room(sum(len(one.data) for one in kept))
             page = await self.after(page)

@@ -5,7 +5,6 @@ from math import inf
 
 import pytest
 
-from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.upstream import bundles
 from tests.unit.gateway.enrolling import link, person
 from tests.unit.gateway.place import observation
@@ -51,7 +50,6 @@ async def test_concurrent_lookups_of_links_are_bundled_and_each_gets_its_own(pla
     put(place, *map(person, NAMES), person("twin", link=[link("replaced-by", "p5")]))
     await place.running.upstream.capabilities()
     place.behind.asked.clear()
-    with bundles.bundling(len(NAMES)):
-        entries = await gather([partial(place.running.directory.enrolment._with_linking, one) for one in NAMES], 16)
+    entries = await bundles.gather_bundled([partial(place.running.directory.enrolment._with_linking, x) for x in NAMES])
     assert [[x.id for x in some] for some in entries] == [[one, "twin"] if one == "p5" else [one] for one in NAMES]
-    assert sum("_id=" in one or "/Patient/p" in one for one in place.behind.asked) <= 2
+    assert sum("_id=" in one or "/Patient/p" in one for one in place.behind.asked) == 1
