@@ -6,7 +6,7 @@ It acts as the organisation and keeps its connections open.
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from time import time
+from time import monotonic, time
 from typing import TypeVar
 
 import structlog
@@ -41,6 +41,8 @@ R = TypeVar("R")
 JUDGE_S_MAX = 10.0
 FOLLOW_EVERY_S = 0.5
 _AFTER_FAILURE_S = 60.0
+_ADDRESS_S = 0.25
+"""How long the node's address is reused. Finding it reads a file, and one request needs it many times."""
 
 log = structlog.get_logger()
 
@@ -53,7 +55,7 @@ class OwnNode:
     ) -> None:
         """`where` returns the node's current address, because a restarted node may use another port."""
         self.home, self.where, self.account, self._now_s = home, where, account, now_s
-        self._lane = Lane()
+        self._lane, self._located_s = Lane(), 0.0
         self._shared_key: SharedKey | None = None
         self.epochs = Epochs(home.founding, home.layout.passages)
         self._nursery: trio.Nursery | None = None
@@ -96,7 +98,9 @@ class OwnNode:
     def ledger(self) -> TrustedLedger:
         """A ledger client that prefers this node, at its current address."""
         assert self._nursery is not None, "reached() comes first"
-        address = self.where()
+        if self._ledger is not None and monotonic() < self._located_s + _ADDRESS_S:
+            return self._ledger
+        address, self._located_s = self.where(), monotonic()
         if self._ledger is None or self._ledger.own != address:
             founding = self.home.founding
             links = Links(self._nursery, founding.chain, [address, *self._others], self.account)

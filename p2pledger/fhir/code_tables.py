@@ -12,7 +12,8 @@ names of concepts that have no known code. Under `tag:SYSTEM`, it is a security 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from functools import lru_cache
+from typing import Any, NamedTuple, TypeVar
 
 from p2pledger.fhir.code_systems import (
     NDC,
@@ -39,7 +40,10 @@ UNCLASSIFIED = "unclassified.csv"
 _ORDINARY, _ORDINARY_UNLESS_NAMED = -1, -2
 """The ranks of codes that are ordinary because nothing made them sensitive. Any row overrides these, even a `*`."""
 _PREFIX_MAX = 5
+_RESULTS_MAX, _CACHED_TEXT_MAX = 20_000, 256
 
+T = TypeVar("T")
+_Results = dict[tuple[object, tuple[str, ...]], Any]
 Labels = tuple[Label, ...]
 
 
@@ -92,6 +96,8 @@ class CodeTable:
     """Why the table cannot do all that its author meant, each with the file and the row."""
     waiting_tags: tuple[tuple[str, str], ...] = ()
     """The security labels in its undecided rows."""
+    identity: object = field(default_factory=object, init=False, repr=False, compare=False)
+    """Stands for the table in a cache's keys, which must not keep a replaced table in memory."""
 
     @property
     def is_empty(self) -> bool:
@@ -148,17 +154,43 @@ def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set
     `meta`. The names of a concept count unless a table has the final word on one of its codes.
     """
     content = {name: member for name, member in resource.items() if name != "meta"}
-    matches = {coding: best_match(*coding, tables) for coding in codings(content)}
+    known = _known_results(*(table.identity for table in tables))
+    matches = {coding: _cached(known, best_match, coding, tables) for coding in codings(content)}
     found = {label for match in matches.values() if match for label in match.labels}
     for concept in concepts(resource):
         own = (matches.get((system, code)) for system, code, _ in concept.codings if code)
         if not any(match and match.is_final for match in own):
-            found |= _by_names(concept, tables)
+            found |= _by_names(concept, tables, known)
     return found - {"N"}, not any(matches.values()) and any(is_clinical_system(system) for system, _ in matches)
 
 
-def _by_names(concept: Concept, tables: Sequence[CodeTable]) -> set[Label]:
-    found = {label for name in concept.names for label in labels_of_text(name, term_indexes(tables))}
+@lru_cache(maxsize=4)
+def _known_results(*_identities: object) -> _Results:
+    """Return the cache for these tables. A hospital's records use the same few thousand codes again and again."""
+    return {}
+
+
+def _cached(known: _Results, compute: Callable[..., T], texts: tuple[str, ...], tables: Sequence[CodeTable]) -> T:
+    try:
+        result: T = known[compute, texts]
+    except KeyError:
+        result = compute(*texts, tables)
+        if len(known) >= _RESULTS_MAX:
+            known.clear()
+        if sum(map(len, texts)) <= _CACHED_TEXT_MAX:
+            known[compute, texts] = result
+    return result
+
+
+def _by_name(name: str, tables: Sequence[CodeTable]) -> Labels:
+    return tuple(labels_of_text(name, term_indexes(tables)))
+
+
+def _by_names(concept: Concept, tables: Sequence[CodeTable], known: _Results) -> set[Label]:
+    displays = {display for _, _, display in concept.codings if display}
+    found = {label for name in displays for label in _cached(known, _by_name, (name,), tables)}
+    for text in concept.names - displays:  # Free text may be personal, so it is not cached.
+        found.update(_by_name(text, tables))
     if "SEX" in found and any(is_newborn_care(_meant(system, tables), code) for system, code, _ in concept.codings):
         found.remove("SEX")
     return found

@@ -7,6 +7,7 @@ from functools import lru_cache
 from urllib.parse import quote, urlencode
 
 _is_unreserved = re.compile(r"[\w.~-]*", re.ASCII).fullmatch
+_is_list_of_names = re.compile(r"[\w.~,/-]*", re.ASCII).fullmatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +33,14 @@ class BaseUrls:
 def url_below(base: str, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> str:
     """Return the URL of a path with its query. Most types, ids and parameters need no escaping."""
     address = "/".join([base, *[part if _is_unreserved(part) else quote(part, safe="$") for part in path]])
-    query = "&".join(["=".join(pair) if _is_unreserved("".join(pair)) else urlencode([pair]) for pair in parameters])
+    query = "&".join([_escaped_pair(name, value) for name, value in parameters])
     return f"{address}?{query}" if query else address
+
+
+def _escaped_pair(name: str, value: str) -> str:
+    if _is_unreserved(name) and _is_list_of_names(value):
+        return f"{name}={value.replace(',', '%2C').replace('/', '%2F')}"
+    return urlencode([(name, value)])
 
 
 @lru_cache

@@ -7,12 +7,16 @@ or the patient's box key. All calls block, so run them in a thread.
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from pathlib import Path
+from threading import Lock
+
+from cachetools import LRUCache
 
 from p2pledger.client.plurals import counted
 from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_commitment
-from p2pledger.primitives.crypto import BoxKey
+from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.batch_index import BatchIndex, IndexSettings
 from p2pledger.records.charts_file import ChartsFile
@@ -33,6 +37,8 @@ from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
 Progress = Callable[[int, int], None]
 """A progress callback that receives the number of items done and the total number."""
+_Prove = Callable[[int], RecordProof]
+_CACHED_LEAVES_MAX = 50_000
 
 
 def silent(done: int, total: int) -> None:
@@ -63,6 +69,10 @@ class Vault:
         self._notes, self._settings = notes, index or (None if notes is None else IndexSettings())
         self.withheld_list = WithheldFile(withheld) if isinstance(withheld, Path) else withheld
         self.index = BatchIndex(self.store, self._pid_of, ChartsFile(notes), self._settings)
+        self._trees, self._trees_lock = (
+            LRUCache[bytes, tuple[bytes, _Prove, int]](_CACHED_LEAVES_MAX, itemgetter(2)),
+            Lock(),
+        )
 
     def __repr__(self) -> str:
         return f"Vault({self.store})"
@@ -249,11 +259,22 @@ class Vault:
         """
         for ref in {str(ref) for ref in refs} & self.withheld():
             raise Rejected(Code.E_LABEL, f"record {ref}: its custodian withholds it because it is sensitive")
-        batches = {batch_id: self.manifest(batch_id) for batch_id in {ref.batch_id for ref in refs}}
-        proofs = {batch_id: manifest.proofs() for batch_id, manifest in batches.items()}
-        return tuple(self._sealed(ref, batches[ref.batch_id], proofs[ref.batch_id]) for ref in refs)
+        batches = {batch_id: self._with_proofs(batch_id) for batch_id in {ref.batch_id for ref in refs}}
+        return tuple(self._sealed(ref, *batches[ref.batch_id]) for ref in refs)
 
-    def _sealed(self, ref: RecordRef, manifest: Manifest, prove: Callable[[int], RecordProof]) -> SealedRecord:
+    def _with_proofs(self, batch_id: bytes) -> tuple[Manifest, _Prove]:
+        """Read a manifest. Its Merkle tree is built again only if the stored bytes have changed."""
+        sealed = self.sealed_manifest(batch_id)
+        manifest, digest = self.open_sealed(batch_id, sealed), sha256(sealed)
+        with self._trees_lock:
+            known = self._trees.get(batch_id)
+        if known is None or known[0] != digest:
+            known = digest, manifest.proofs(), len(manifest.entries) + len(manifest.erased)
+            with self._trees_lock:
+                self._trees[batch_id] = known
+        return manifest, known[1]
+
+    def _sealed(self, ref: RecordRef, manifest: Manifest, prove: _Prove) -> SealedRecord:
         entry = manifest.entry(ref.index)
         if entry.capsule is None:
             raise Rejected(Code.E_CAPSULE, f"record {ref}: only its custodian and its patient can decrypt it")

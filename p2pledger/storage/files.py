@@ -68,9 +68,11 @@ def read_private(path: Path, bytes_max: int) -> bytes:
         reason = "is a symbolic link" if path.is_symlink() else f"cannot be opened: {error.strerror}"
         raise ConfigError(f"{path} {reason}") from error
     try:
-        _check(path, os.fstat(descriptor))
+        _check(path, status := os.fstat(descriptor))
         with os.fdopen(descriptor, "rb", closefd=False) as file:
-            data = file.read(bytes_max + 1)
+            data = file.read(min(status.st_size, bytes_max) + 1)  # `read` allocates as much as it is asked for.
+            if len(data) > status.st_size:
+                data += file.read(bytes_max + 1 - len(data))
     finally:
         os.close(descriptor)
     if len(data) > bytes_max:

@@ -87,6 +87,8 @@ class PatientChart(Value, frozen=True):
 
     async def predict(self, requester: Requester, lookup: LabelLookup) -> Prediction:
         """Complete the labels of a lookup's records, and return those that the chain should allow, in their order."""
+        if self.is_plain and not lookup.items and not self.rules.judge.has_policies:  # Many searches find nothing.
+            return self.nothing(requester)
         places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
         index, rules, allowed = await self._judged(requester, items, labels, lookup)

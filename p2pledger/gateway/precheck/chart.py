@@ -6,7 +6,7 @@ together go into one request, so usually only one is sent.
 
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
@@ -107,6 +107,7 @@ class Chart:
     """Returns the same patient's chart as it is now."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
+    _extents: dict[Hashable, tuple[str, str]] = field(default_factory=dict, compare=False, repr=False)
 
     @property
     def held(self) -> PatientConsents:
@@ -193,8 +194,17 @@ class Chart:
         """
         if requester.purpose == "BTG" or requester.is_proxy:
             return bool(self.trials(requester, ordinary))
-        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
-        return query.normal().extent != "none" or query.sensitive().extent != "none"
+        return self._extents_for(requester) != ("none", "none")
+
+    def _extents_for(self, requester: Requester) -> tuple[str, str]:
+        """Return a reader's reach over normal and sensitive records. It changes only when a consent begins or ends."""
+        rule, time_ms = self.judge.rule, self.setting.time_ms
+        in_force = [one.is_in_force(time_ms) for identity in rule.held.identities for one in identity.consents]
+        key = requester.reader, requester.purpose, *in_force, *[one.holds_at(time_ms) for one in rule.denials]
+        if (known := self._extents.get(key)) is None:
+            query = ReachQuery(rule, requester.reader, requester.purpose, self.setting)
+            known = self._extents[key] = query.normal().extent, query.sensitive().extent
+        return known
 
     def is_closed_by_merge(self, requester: Requester) -> bool:
         """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
@@ -202,13 +212,11 @@ class Chart:
 
     def opens_all_sensitive(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
-        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
-        return not self.judge.has_policies and query.sensitive().extent == "all"
+        return not self.judge.has_policies and self._extents_for(requester)[1] == "all"
 
     def opens_everything(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every record. This depends on no record."""
-        query = ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting)
-        return self.opens_all_sensitive(requester) and query.normal().extent == "all"
+        return not self.judge.has_policies and self._extents_for(requester) == ("all", "all")
 
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.

@@ -43,6 +43,8 @@ from p2pledger.vault.custodian_wire import AllowedRecord, DoubtsReply
 from p2pledger.vault.search_wire import FetchWithKeys
 
 _SESSIONS_MAX = 1_024
+_LISTED_MAX = 400_000
+"""The most records that all sessions list, at less than a kilobyte each."""
 _SCOPE_MAX = FHIR_ENTRIES_MAX
 """The most records of one access that a vault or a validator accepts."""
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
@@ -144,9 +146,21 @@ class VaultSessions:
         async with session.lock:
             if session.last_check <= arrived or not session.records:
                 session.checks_begun += 1
+                held = len(session.records)
                 await self._check(requester, session, pid, now_ms)
                 session.last_check = session.checks_begun
+                if len(session.records) > held:
+                    self._make_room()
             return session.records
+
+    def _make_room(self) -> None:
+        """End the oldest sessions while all together list too many records. Their readers ask the chain again."""
+        sessions = [one for _, one in self._items()]
+        excess = sum(len(one.records) for one in sessions) - _LISTED_MAX
+        for session in sorted(sessions, key=lambda one: one.until_ms) if excess > 0 else ():
+            if excess > 0 and not session.lock.locked():
+                excess -= len(session.records)
+                session.until_ms, session.records = 0, ()
 
     def merged(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> Sequence[bytes]:
         """Return the identities that were merged with a patient when `records` last listed her chart."""
