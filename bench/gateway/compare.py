@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import fmean, median
+from statistics import fmean, median, quantiles
 
 import trio
 
@@ -73,6 +73,11 @@ class Contender:
         """CPU milliseconds per read: of each part, and of the nodes at the end."""
         totals = (*(self._busy_ms(self.openings, part) for part in range(3)), self._busy_ms(self.closings, 2))
         return [total / len(self.openings) / SEARCHES for total in totals]
+
+    @property
+    def opening_ms(self) -> list[float]:
+        """CPU milliseconds of all parts together, for each opening."""
+        return [sum(self._busy_ms([one], part) for part in range(3)) for one in self.openings]
 
     @property
     def idle(self) -> list[float]:
@@ -186,6 +191,10 @@ def table_of(headings: Sequence[str], old: Contender, new: Contender) -> str:
         row(f"CPU ms per read: {name}", values[0], values[1])
     before, after = 1000 / sum(old.read_ms), 1000 / sum(new.read_ms)
     row("reads per CPU second", before, after, f"{after / before:.1f} times")
+    ratios = [late / early for early, late in zip(old.opening_ms, new.opening_ms, strict=True)]
+    low, middle, high = quantiles(ratios)
+    remark = f"median ratio {middle:.2f}, quartiles {low:.2f} and {high:.2f}"
+    row("p50 CPU ms per opening", median(old.opening_ms), median(new.opening_ms), remark)
     before, after = median(old.added_ms), median(new.added_ms)
     ratio = f"1/{before / after:.1f}" if after < before else f"{after / before:.1f} times"
     row("p50 ms added to a small search in an open chart", before, after, ratio)
@@ -224,10 +233,10 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 show.step(f"opening chart {number} of {len(patients)}")
                 sensitive = sensitive_in(charts[patient])
                 for doctor in range(2):
-                    shown = []
-                    for one, other in (old, new), (new, old):
-                        with other.measuring(other.rests):
-                            shown.append(await one.open(doctor, patient, sensitive, _REST_S[given.mode]))
+                    shown, sides = dict[int, list[str]](), (old, new)
+                    for at in (0, 1) if (number + doctor) % 2 else (1, 0):  # Each side goes first equally often.
+                        with sides[1 - at].measuring(sides[1 - at].rests):
+                            shown[at] = await sides[at].open(doctor, patient, sensitive, _REST_S[given.mode])
                     _require_alike(shown[0], shown[1], sensitive, visits.get(patient))
                     records += len(shown[0])
             show.step("timing single searches")
