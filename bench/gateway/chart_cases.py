@@ -76,8 +76,7 @@ def sample_cases(charts: int, hospitals: Sequence[int]) -> Iterator[Case]:
 def long_cases(mode: str, records: int, *, reads_all: bool) -> Iterator[Case]:
     """Yield the requests for one long chart. The first of them finds the caches empty."""
     name, people = f"{mode} {records:,}", [Person([weekly_chart(f"{mode} {records}", records)], mode)]
-    if mode == "overlay":
-        yield Case(f"{name}, no totals", people, partial(open_chart, more="&_total=none"))
+    yield Case(f"{name}, no totals", people, partial(open_chart, more="&_total=none"))
     yield Case(name, people)
     latest = partial(_all_pages, "Observation/$lastn?patient={}&category=laboratory")
     yield Case(f"{name}, $lastn", people, latest, records=14)

@@ -1,4 +1,4 @@
-"""Measure what a read through the gateway costs, beside a release and in turn with it.
+"""Measure what a read through the gateway costs, beside a release that runs at the same time.
 
 Each release runs its own four validators, vault service and gateway, in front of the same demo FHIR server. Two
 physicians open each chart, and the chain rests in between, as in a region with a few openings a second. This tree must
@@ -18,6 +18,7 @@ import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from statistics import fmean, median, quantiles
 
@@ -33,6 +34,7 @@ from bench.gateway.programs import stop_in_order
 from bench.procfs import exact_cpu_s
 from bench.progress import ProgressDisplay
 from p2pledger.demo.r4_server import BASE
+from p2pledger.gateway.concurrency import gather
 from p2pledger.primitives.errors import Unavailable
 
 RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "fee70294"}
@@ -61,7 +63,7 @@ class Contender:
     pids: Sequence[Sequence[int]]
     """The processes of each of `_PARTS`."""
     rests: list[Period] = field(default_factory=list)
-    """While the other side opens its charts. A single short sample of the idle cost would err by more than a read."""
+    """After each opening. A single short sample of the idle cost would err by more than a read."""
     openings: list[Period] = field(default_factory=list)
     closings: list[Period] = field(default_factory=list)
     transactions: list[int] = field(default_factory=list)
@@ -233,10 +235,10 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
                 show.step(f"opening chart {number} of {len(patients)}")
                 sensitive = sensitive_in(charts[patient])
                 for doctor in range(2):
-                    shown, sides = dict[int, list[str]](), (old, new)
-                    for at in (0, 1) if (number + doctor) % 2 else (1, 0):  # Each side goes first equally often.
-                        with sides[1 - at].measuring(sides[1 - at].rests):
-                            shown[at] = await sides[at].open(doctor, patient, sensitive, _REST_S[given.mode])
+                    steps = [partial(one.open, doctor, patient, sensitive, _REST_S[given.mode]) for one in (old, new)]
+                    shown = await gather(steps, 2)  # At once, so that the machine is equally fast for both.
+                    with old.measuring(old.rests), new.measuring(new.rests):
+                        await trio.sleep(2)
                     _require_alike(shown[0], shown[1], sensitive, visits.get(patient))
                     records += len(shown[0])
             show.step("timing single searches")

@@ -228,7 +228,9 @@ class LimitsSection(_Section, frozen=True):
     lasts, its files are kept encrypted in the gateway's folder.
     """
     request_s: Seconds = 10.0
-    """The time limit for answering one request."""
+    """The time limit for answering one request. A search that goes through a long chart gets a further second for every
+    1,000 records, up to a minute.
+    """
     decision_s: Seconds = 2.0
     """How long to wait for the chain's decision at one node. If a second node does not decide either, your own staff's
     accesses are decided locally and journalled until the chain is back.

@@ -6,7 +6,7 @@ service or a failover replica, and elements that it changes before it serves the
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 import trio
@@ -22,6 +22,7 @@ from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.sources.vault_sessions import Readable
+from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import PeerFault, Rejected, Unavailable
@@ -29,6 +30,7 @@ from p2pledger.vault.search_wire import FILTER_TEXT_MAX, FILTERS_MAX, FilterReco
 
 _OPENED_MAX = 1_000
 """The most records that one search may decrypt in order to filter or sort them."""
+_GROWTH = 8
 _TOO_MANY_TO_OPEN = Fault(
     400,
     "too-costly",
@@ -59,6 +61,8 @@ class VaultSearch:
         """Return a page of the matches among these records, which are given newest first under their keys."""
         if part.order is not None:
             return await self._evaluate_here({key: found[key] for key in part.keys if key in found}, part)
+        if part.listed and part.ranking is None:
+            found = {key: one for key, one in found.items() if key not in part.listed}
         has_conditions = self.query.caller.scopes.has_conditions
         if not self.filters and not has_conditions:  # The chart index has the dates.
             return await self._select(found, _ranked(found, {}, part.ranking), part, {})
@@ -70,13 +74,29 @@ class VaultSearch:
                 ranks, unsearched = await self._ask(found, RecordFilter(self.kind, sent, "", 0))
                 found = {key: one for key, one in found.items() if key in ranks or key in unsearched}
             return await self._evaluate_here(found, part)
-        ranks, unsearched = await self._ask(found, RecordFilter(self.kind, sent, ranking.sort, part.latest or 0))
+        search = RecordFilter(self.kind, sent, ranking.sort, part.latest or 0)
+        if part.enough is not None and part.enough < len(found) and part.ranking is None and not ranking.keys:
+            return await self._newest(found, search, part, max(part.enough, part.start + (part.count or 0)))
+        ranks, unsearched = await self._ask(found, search)
         opened = {one.key: one for one in await self._matches(self._few(unsearched))}
         ranks |= {key: ranking.rank(one.item.resource) if ranking.keys else () for key, one in opened.items()}
         matches = {key: one for key, one in found.items() if key in ranks}
         if part.ranking is None and ranking.keys:
             return await self._select(found, ranking.merged([*matches], ranks.__getitem__), part, opened)
         return await self._select(found, _ranked(matches, ranks, part.ranking), part, opened)
+
+    async def _newest(self, found: Mapping[str, Readable], search: RecordFilter, part: Slice, enough: int) -> Page:
+        """Search ever larger parts of the records, newest first, until more than enough match."""
+        waiting, size, order = iter(found.items()), _GROWTH * enough, list[str]()
+        opened, all_unsearched = dict[str, GrantedRecord](), dict[str, Readable]()
+        while len(order) <= enough and (some := dict(islice(waiting, size))):
+            ranks, unsearched = await self._ask(some, search)
+            all_unsearched |= unsearched
+            self._few(all_unsearched)
+            opened |= {one.key: one for one in await self._matches(unsearched)}
+            order += (key for key in some if key in ranks or key in opened)
+            size *= _GROWTH
+        return replace(await self._select(found, order[:enough], part, opened), is_cut=len(order) > enough)
 
     async def _select(
         self, found: Mapping[str, Readable], order: Sequence[str], part: Slice, opened: Mapping[str, GrantedRecord]
@@ -111,6 +131,7 @@ class VaultSearch:
             accesses[one.ticket.access_id][one.record.ref] = key
         ranks, unsearched = dict[str, Rank](), dict[str, Readable]()
         for keys in accesses.values():
+            allow_time_for(len(keys))
             reply = await self._ask_one(found[next(iter(keys.values()))], tuple(keys), search)
             if reply is None or not _fits(reply, keys, search):
                 reply = MatchesReply((), tuple(keys))

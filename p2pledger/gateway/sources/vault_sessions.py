@@ -26,6 +26,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
+from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
@@ -185,6 +186,7 @@ class VaultSessions:
         listing = await listing_of(requester, custodian, pid, known)
         if (listed := listing.parts) is None:
             return
+        allow_time_for(sum(len(one.records) for one in listed))
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
         now = {(one.ref, _may_limit_classes(requester, part)) for part in parts for one in part.records}
         is_same = now == {(one.record.ref, one.may_limit_classes) for one in session.records}

@@ -15,6 +15,7 @@ from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.type_filters import for_type
+from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.gateway.upstream.client import (
     SEARCH_REFUSED,
     ResultPage,
@@ -60,6 +61,7 @@ class Scan:
 
     async def after(self, page: ResultPage) -> ResultPage | None:
         """Return the next page, or None after the last."""
+        allow_time_for(len(page.items))
         with separate_account():
             return await self.upstream.next_page(page)
 

@@ -55,6 +55,29 @@ async def test_only_the_page_is_opened_in_a_chart_of_several_accesses(vault, mon
     assert await search(following.removeprefix(f"{vault.url}/")) == ("34", 6, 2)
 
 
+async def test_without_a_total_only_the_newest_records_are_searched(vault, monkeypatch):
+    monkeypatch.setattr(vault_search, "_GROWTH", 2)
+    asked, paths, shown = (
+        spy(monkeypatch, CustodianClient, "matches"),
+        [SEARCH + "status=final&_total=none&_count=1"],
+        [],
+    )
+    while paths:
+        answer = await vault.ask("GET", paths[0].removeprefix(f"{vault.url}/"))
+        assert "total" not in answer.json() and (shown or [len(one.wanted) for *_, one in asked] == [2])
+        shown += ids(answer)
+        paths = [one["url"] for one in answer.json()["link"] if one["relation"] == "next"]
+    assert shown == [*"654321"]
+
+
+async def test_the_oldest_session_ends_when_all_together_list_too_much(vault, monkeypatch):
+    monkeypatch.setattr(vault_sessions, "_LISTED_MAX", 8)
+    vault.hospital.staff("dr-weber,physician,,", "dr-roth,physician,,")
+    requested = spy(monkeypatch, vault_sessions, "ask_for")
+    for who, accesses in ("dr-weber", 1), ("dr-weber", 1), ("dr-roth", 2), ("dr-weber", 3):
+        assert ids(await vault.ask("GET", SEARCH + "_count=1", who=who)) == ["6"] and len(requested) == accesses
+
+
 async def test_the_gateway_evaluates_the_search_for_an_old_service(vault, monkeypatch):
     async def refuse(*_):
         raise Rejected(Code.E_FORMAT, "unknown request")

@@ -1,0 +1,95 @@
+"""What long charts and a ward cost the upstream server. `python -m bench.gateway.chart_costs` has the full sizes."""
+
+from contextlib import asynccontextmanager
+from math import inf
+
+import httpx2
+import pytest
+
+from bench.gateway.indexed_server import IndexedServer
+from bench.gateway.weekly_charts import on_ward, weekly_chart
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.upstream import bundles
+from p2pledger.gateway.upstream.client import Upstream
+from tests.unit.gateway.place import observation
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.ward import found, put, ref, resource
+from tests.vendors.hosting import vendor_place
+
+REVERSE = ("has-member", "derived-from", "focus")
+ANN = {"subject": ref("Patient/ann")}
+
+
+@asynccontextmanager
+async def long_chart(rewrite=lambda name: name):
+    """Yield a server with 100 results, of which a sensitive panel has the last, and what finds the sensitive ones.
+
+    `rewrite` says how the server understands a parameter's name. It ignores those for which that returns None.
+    """
+    panel = observation("panel", hasMember=[ref("Observation/99")], **HIV, **ANN)
+    server = IndexedServer([*(observation(str(number), **ANN) for number in range(100)), panel])
+
+    async def misread(request):
+        pairs = [(rewrite(name), value) for name, value in request.url.params.multi_items() if rewrite(name)]
+        request.url = request.url.copy_with(params=pairs)
+
+    async with httpx2.AsyncClient(
+        transport=httpx2.ASGITransport(server.app()), event_hooks={"request": [misread]}
+    ) as http:
+        upstream = Upstream(http, "http://server.example/fhir", 95)
+        items = (await upstream.first_page(("Observation",))).items[55:100]
+
+        async def sensitive():
+            server.asked.clear()
+            lookup = await Labeller(upstream, LabellingPolicy(), inf, 10).begin("ann", items, "TREAT")
+            labels = zip(items, await lookup.complete(range(len(items))), strict=True)
+            return {item.resource["id"]: own[0] for item, own in labels if own != ("N",)}
+
+        yield server, sensitive
+
+
+async def test_a_later_answer_searches_once_for_each_kind_of_reference_and_lists_nothing_long():
+    async with long_chart() as (server, sensitive):
+        assert await sensitive() == await sensitive() == {"99": "HIV"}
+        searches = [one.split("&")[1] for one in server.asked if one.startswith("/Observation")]
+        assert searches == [f"{name}%3Amissing=false" for name in REVERSE]
+
+
+@pytest.mark.parametrize(
+    "rewrite",
+    [
+        pytest.param(lambda name: name.partition(":")[0], id="ignores modifiers"),
+        pytest.param(lambda name: name.replace(":missing", ":unknown"), id="refuses modifiers"),
+        pytest.param(lambda name: None if name.startswith(REVERSE) else name, id="ignores reverse searches"),
+    ],
+)
+async def test_no_label_is_lost_and_nothing_is_in_doubt_at_a_server_that(rewrite):
+    async with long_chart(rewrite) as (_, sensitive):
+        assert await sensitive() == await sensitive() == {"99": "HIV"}
+
+
+@pytest.mark.slow
+async def test_a_ward_takes_one_lookup_of_each_kind_although_each_patient_has_her_own_bed(place, monkeypatch):
+    monkeypatch.setattr(bundles, "_WAIT_S", inf)
+    for number in range(8):
+        chart = on_ward(weekly_chart(str(number), 50), f"bed-{number}")
+        put(place, resource(f"Location/bed-{number}"), *chart)
+        place.enrol(chart[0]["id"])
+        place.consent(chart[0]["id"])
+    assert len(found(await place.get("Encounter?status=in-progress"))) == 8
+    asked = sorted(one.partition("=")[0] for one in place.behind.asked if "_lastUpdated" not in one)
+    assert asked == ["/Condition?patient", "/Encounter?status", "/Location?_id", "/Patient?_id", "/Patient?link"]
+
+
+@pytest.mark.slow
+async def test_without_a_total_hardly_more_files_are_examined_than_the_page_has(tmp_path):
+    async with vendor_place(tmp_path, "medplum") as (place, mock):
+        numbers = range(30)
+        place.patient(
+            "ann", *(resource(f"DiagnosticReport/{x}", presentedForm=[{"url": f"Binary/{x}"}]) for x in numbers)
+        )
+        put(place, *(resource(f"Binary/{x}", contentType="application/pdf", data="QUJD") for x in numbers))
+        place.consent("ann")
+        assert len(found(await place.get("DiagnosticReport?patient=ann&_count=5&_total=none"))) == 5
+        assert sum("/Binary/" in one for one in mock.asked) == 7
