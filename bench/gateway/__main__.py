@@ -17,7 +17,7 @@ import trio
 
 from bench.environment import has_native_code
 from bench.gateway import tables
-from bench.gateway.charts import copies, dated, lengthened, sensitive_in
+from bench.gateway.charts import copies, dated, sensitive_in
 from bench.gateway.hospital import hapi, small_server, store_charts
 from bench.gateway.measurement import Measurement
 from bench.gateway.openings import open_chart
@@ -35,7 +35,7 @@ async def run(given: argparse.Namespace) -> list[str]:
     given.out = given.out and str(Path(given.out).resolve())
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
         Path(name).mkdir(exist_ok=True)
-        folder, charts = Path(name), {one: lengthened(chart, given.records) for one, chart in copies(given.patients)}
+        folder, charts = Path(name), dict(copies(given.patients))
         show.step("starting the FHIR server" if given.small else "starting HAPI's JPA server, which takes a minute")
         upstream = await (small_server(folder, map(dated, charts.values())) if given.small else hapi(folder))
         try:
@@ -84,7 +84,6 @@ async def _measure(measurement: Measurement, given: argparse.Namespace, show: Pr
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.gateway", description=__doc__)
     parser.add_argument("--patients", type=int, default=13, help="number of charts; the first only serves to warm up")
-    parser.add_argument("--records", type=int, default=0, help="lengthen each chart to so many records")
     parser.add_argument("--modes", nargs="+", choices=MODES, default=MODES)
     parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES, help="the gateways' databases")
     parser.add_argument("--workers", nargs="+", type=int, default=(1, 2), help="the numbers of worker processes")

@@ -11,7 +11,6 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.spans import extract_bundle
 
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
-_REPEATED = frozenset({"Encounter", "Observation", "DiagnosticReport", "Procedure"})
 
 
 def samples() -> list[str]:
@@ -27,22 +26,6 @@ def copies(count: int, start: int = 0) -> Iterator[tuple[str, bytes]]:
     for number in range(start, start + count):
         text = _UUID.sub(lambda found, number=number: _other(found[0], number), known[number % len(known)])  # type: ignore[misc]
         yield str(_patient_id(text)), text.encode()
-
-
-def lengthened(bundle: bytes, records: int) -> bytes:
-    """Repeat a chart's visits and their records under new ids, until it has at least so many records."""
-    parsed = json.loads(bundle)
-    repeated = [one for one in parsed["entry"] if one["resource"]["resourceType"] in _REPEATED]
-    ids, text = {one["resource"]["id"] for one in repeated}, json.dumps(repeated)
-    if len(parsed["entry"]) >= records or not repeated:
-        return bundle
-
-    def renamed(found: re.Match[str]) -> str:
-        return _other(found[0], len(parsed["entry"])) if found[0] in ids else found[0]
-
-    while len(parsed["entry"]) < records:
-        parsed["entry"] += json.loads(_UUID.sub(renamed, text))
-    return json.dumps(parsed).encode()
 
 
 def dated(bundle: bytes) -> bytes:

@@ -272,7 +272,7 @@ class Fetcher:
         if not parameters or not all(self._upstream.traits.can_search(kind, one) for one in parameters):
             return SEARCH_REFUSED
         for parameter in parameters:
-            if len(targets) > _NAMES_AT_ONCE and await self._list_with(kind, parameter):
+            if parameter in _SELDOM_USED and await self._list_with(kind, parameter, len(targets)):
                 continue
             for batch in _batches({"/".join(key_of(item)) for item in targets}):
                 if isinstance(found := await self._search_chart(kind, ((parameter, ",".join(batch)),)), Fault):
@@ -286,22 +286,21 @@ class Fetcher:
                     self._finds_identifiers &= not isinstance(found, Fault)
         return None
 
-    async def _list_with(self, kind: str, parameter: str) -> bool:
-        """List the records that have any reference by a seldom used parameter. Return False if that does not work.
+    async def _list_with(self, kind: str, parameter: str, targets: int) -> bool:
+        """List the records that have any reference by a parameter, if that saves requests. Return whether it is done.
 
         A server that ignored `:missing` would take `false` for an id and find nothing, and labels would be lost. So it
         must first find something for `true`.
         """
         known, name = self._upstream.understands_missing, f"{parameter}:missing"
-        if parameter not in _SELDOM_USED:
+        search = kind, ((name, "false"),), self._listed_max
+        if targets <= _NAMES_AT_ONCE and search not in self._searched:
             return False
         if (is_understood := known.get((kind, parameter))) is None:
             filters = [patient_filter(kind, self._patient), (name, "true")]
             page = await self._request(partial(self._upstream.limited(0).exact_page, kind, filters))
             is_understood = known[kind, parameter] = not isinstance(page, Fault) and bool(page.items)
-        if not is_understood:
-            return False
-        return not isinstance(await self._search_chart(kind, ((name, "false"),), self._listed_max), Fault)
+        return is_understood and not isinstance(await self._search_chart(*search), Fault)
 
     async def _search_nearby(self, kind: str, targets: Sequence[ExtractedResource], short: int) -> Fault | None:
         """List the parts of a long chart in which the targets' referrers should be. Return the first failure.
