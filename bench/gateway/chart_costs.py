@@ -29,6 +29,7 @@ from bench.gateway.measurement import JAVA_COMPILERS, Meter, pid_of
 from bench.gateway.openings import open_chart, records_in, require_complete
 from bench.gateway.programs import Program, stop_in_order
 from bench.gateway.weekly_charts import bundle_of
+from bench.procfs import exact_cpu_s, peak_rss_bytes
 from bench.progress import ProgressDisplay
 from p2pledger.demo.r4_server import BASE
 from p2pledger.primitives.errors import Unavailable
@@ -55,13 +56,22 @@ class Cost(NamedTuple):
     alone_server_ms: float
 
 
+class _OwnMeter(Meter):
+    """Leaves out child processes. The vault service runs `doctor` now and then, which costs as much as ten openings."""
+
+    def ms(self) -> float:
+        return 1000 * exact_cpu_s(self.pids) - self.rest_ms_per_s * time.monotonic()
+
+
 class CaseMeter:
     """Measures the cases in one region. Methods raise Unavailable."""
 
     def __init__(self, region: Region, *, has_hapi: bool) -> None:
         self._region, self._first, self._has_hapi = region, region.hospitals[0], has_hapi
         self._gateways = Meter(pid_of(gateway) for one in region.hospitals for gateway in one.gateways)
-        self._others = Meter([*(pid_of(one.vault) for one in region.hospitals), *self._first.cluster.pids().values()])
+        self._others = _OwnMeter(
+            [*(pid_of(one.vault) for one in region.hospitals), *self._first.cluster.pids().values()]
+        )
         self._servers = Meter(map(pid_of, region.servers), JAVA_COMPILERS)
         self._tokens = {kind: [*map(self._first.token, doctors_of(kind))] for kind in region.gateways}
 
@@ -148,8 +158,7 @@ def ratios_table(costs: Mapping[str, Cost]) -> Iterator[str]:
 
 
 def _peak_mib(programs: Iterable[Program]) -> int:
-    texts = (Path(f"/proc/{pid_of(one)}/status").read_text() for one in programs)
-    return max(int(text.partition("VmHWM:")[2].split()[0]) for text in texts) // 1024
+    return max(peak_rss_bytes(pid_of(one)) for one in programs) // 2**20
 
 
 def _chosen_cases(given: argparse.Namespace) -> Iterator[Case]:

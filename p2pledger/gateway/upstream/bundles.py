@@ -28,6 +28,8 @@ _PATIENTS_MIN = 8
 """The lookups of fewer patients are faster side by side."""
 _LISTS_MAX = 4
 """A bundle may find as many records as this many single lists may. Beyond that it saves few requests."""
+_QUIET_TURNS = 4
+"""A step that waits may have just started tasks for other lookups, which begin within so many turns of the loop."""
 _WAIT_S = 1.0
 """How long a bundle waits for further patients, and then for its answer. One patient's slow chart must not use up the
 time of the others.
@@ -80,9 +82,10 @@ class _Group:
 
     async def _until_all_wait(self) -> None:
         with trio.move_on_after(_WAIT_S):
-            await trio.lowlevel.checkpoint()  # The other steps may not have begun.
-            while self._busy():
-                await self.changed.wait()
+            quiet_turns = 0
+            while quiet_turns < _QUIET_TURNS:
+                quiet_turns = 0 if self._busy() else quiet_turns + 1
+                await (trio.lowlevel.checkpoint() if quiet_turns else self.changed.wait())
         for place in self._busy():  # Nobody waits for a slow step twice.
             del self.waits[place]
 
