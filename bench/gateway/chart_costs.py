@@ -1,4 +1,4 @@
-"""Measure what it costs to read a chart that is long, restricted, in a vault or at several hospitals, and a ward's list.
+"""Measure what it costs to read a chart that is long, restricted, in a vault or at several hospitals, and a ward.
 
 The first hospital's FHIR server is HAPI JPA, which is also measured alone. CPU times are those of the gateways, vault
 services and four nodes, without what they use at rest and without the later close of a lease. A run fails if a request

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import date, timedelta
 from typing import Any, TypeAlias
 from uuid import NAMESPACE_OID, uuid5
 
@@ -45,7 +45,7 @@ class _Chart:
         self._add("AllergyIntolerance", patient=self._patient, code=_coded(_SNOMED, "91936005"), recordedDate="2010")
 
     def add_visit(self, weeks_ago: int) -> None:
-        when = (datetime(2019, 12, 1, 9) - timedelta(weeks=weeks_ago)).isoformat() + "Z"
+        when = f"{date(2019, 12, 1) - timedelta(weeks=weeks_ago)}T09:00:00Z"
         visit = {"class": {"system": f"{_HL7}/v3-ActCode", "code": "AMB"}, "period": {"start": when, "end": when}}
         own = {"subject": self._patient}
         own["encounter"] = self._add("Encounter", status="finished", **own, **visit)

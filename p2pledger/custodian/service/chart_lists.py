@@ -69,11 +69,15 @@ _HALF = 16
 
 
 class ListedKind(NamedTuple):
-    """A listed record's type, and the handles that every access to it must declare."""
+    """A listed record's type, and what its leaf says, which an access to it must not contradict."""
 
     resource_type: str
     compartments: tuple[bytes, ...]
     labels: tuple[bytes, ...]
+    month: int
+    class_handle: bytes
+    authors: tuple[bytes, ...]
+    encounter: bytes | None
 
 
 class ChartLists:
@@ -369,7 +373,11 @@ class ChartLists:
 
 def _by_ref(allowed: AllowedReply) -> dict[RecordRef, ListedKind]:
     kind = cache(ListedKind)  # Records of one kind share one object.
-    return {x.ref: kind(x.resource_type, x.compartments, x.labels) for part in allowed.parts for x in part.records}
+    return {
+        x.ref: kind(x.resource_type, x.compartments, x.labels, x.month, x.class_handle, x.authors, x.encounter)
+        for part in allowed.parts
+        for x in part.records
+    }
 
 
 def _is_for_organisation(card: ConsentCard) -> bool:

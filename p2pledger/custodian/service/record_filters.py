@@ -18,14 +18,16 @@ import trio
 from cachetools import TTLCache
 
 from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.service.chart_lists import ChartLists, ListedKind
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.fhir.search.definitions import PARAMETERS
 from p2pledger.fhir.search.latest import codes_of, latest_of_each, time_of
 from p2pledger.fhir.search.matching import RecordSearch, can_evaluate
 from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.fhir.spans import Resource
-from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, scope_commit
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.key_release.scope_check import check_declared
+from p2pledger.health.records.commitments import FHIR_JSON, RecordLeaf, RecordRef, scope_commit
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.manifest import Manifest, ManifestEntry
@@ -40,6 +42,7 @@ _Elements: TypeAlias = Mapping[str, bytes]
 _REMEMBERED_S = 900
 _REMEMBERED_BYTES_MAX, _RECORD_BYTES = 128 * 1024 * 1024, 600
 """A record counts as its elements that no other record shares, and this much for its place in the cache."""
+_BLANK = bytes(32)
 _MEMBERS = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
@@ -119,10 +122,9 @@ class RecordFilters:
         colleague = request.colleague
         is_cosigned = colleague is not None and await self.readers.has_cosigned(colleague, request.access_id)
         listed = await self.lists.by_ref(reader, question, colleague if is_cosigned else None)
-        compartments, labels, kind = {*access.compartments}, {*access.labels}, request.search.resource_type
-        kinds = (one for one in {*listed.values()} if one.resource_type == kind)
-        declared = {one for one in kinds if compartments >= {*one.compartments} and labels >= {*one.labels}}
-        return [ref for ref in request.wanted if listed.get(ref) in declared]
+        kind = request.search.resource_type
+        wanted = {ref: one for ref in request.wanted if (one := listed.get(ref)) and one.resource_type == kind}
+        return _declared(access, wanted)
 
     def _search(self, request: FilterRecords, allowed: Sequence[RecordRef]) -> MatchesReply:
         search, kind = request.search, request.search.resource_type
@@ -143,6 +145,21 @@ class RecordFilters:
         rank = of_record(ranking.rank, *search.sort.split(",")) if search.sort else lambda _: ()
         unsearched = tuple(ref for ref in request.wanted if ref not in records)
         return MatchesReply(tuple((ref, rank(ref)) for ref in found), unsearched)
+
+
+def _declared(access: AccessRequest, records: Mapping[RecordRef, ListedKind]) -> list[RecordRef]:
+    """Return the records that lie within what an access has declared, by the test that precedes a key's release."""
+
+    def is_declared(ref: RecordRef, one: ListedKind) -> bool:
+        handles = one.compartments, one.class_handle, one.labels, one.authors, one.encounter
+        leaf = RecordLeaf(ref.index, _BLANK, None, _BLANK, access.organisation, one.month, *handles)
+        return check_declared(access, ref, leaf) is Code.OK
+
+    if access.records:
+        return [ref for ref, one in records.items() if is_declared(ref, one)]
+    samples = {one: ref for ref, one in records.items()}
+    kinds = {one for one, ref in samples.items() if is_declared(ref, one)}
+    return [ref for ref, one in records.items() if one in kinds]
 
 
 def _once_for_equal_elements(

@@ -236,6 +236,11 @@ def _ref_by_content(item: ExtractedResource) -> RecordRef:
     return RecordRef(sha256(item.data)[:16], 0)
 
 
+def _plain_entry(item: ExtractedResource, of_class: bytes, compartment: bytes, month: int) -> IndexEntry:
+    ref, resource_class = item.derived(_ref_by_content), item.derived(_class_and_months)[0]
+    return IndexEntry(ref, resource_class, of_class, (compartment,), (), (), None, month)
+
+
 def _this_month() -> tuple[int, int]:
     now = datetime.now(UTC)
     return (now.year * 100 + now.month,) * 2
@@ -257,7 +262,7 @@ class _EntryBuilder(Value, frozen=True):
     excluded_months: Collection[Months]
     denials: Sequence[PolicyException]
     origins: Origins | None
-    """None if the entries need no authors and encounters."""
+    """None for plain consents, which name no author, encounter, record or period."""
     limits_classes: bool
     named: NamedByConsents
     tells_reasons: bool
@@ -289,6 +294,9 @@ class _EntryBuilder(Value, frozen=True):
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource_class, months = item.derived(_class_and_months)
         first, last = months or _this_month()
+        if labels == ("N",) and self.origins is None and not self.limits_classes:  # Most records of most charts.
+            handles = self.of("class", resource_class), self.of("compartment", resource_class)
+            return item.derived(_plain_entry, *handles, first)
         # Consents name the compartments of upstream records by their labels in capitals.
         reasons, labels = labels, sorted(label.upper() for label in labels)
         compartment = self.of("compartment", compartment_name(resource_class, labels))

@@ -1,5 +1,7 @@
 """The custodian evaluates a search, so that a vault chart of any length releases keys only for the page."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,6 +9,7 @@ from p2pledger.client.access_marks import needs_no_keys
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.sources import vault_search, vault_sessions
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.custodian_wire import ShowAccess
 from p2pledger.vault.service import Caller
 from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER
 from tests.unit.gateway.place import ids
@@ -103,6 +106,19 @@ async def test_only_what_the_reader_may_open_is_searched(vault, monkeypatch):
     monkeypatch.setattr(stored, "withheld", lambda: frozenset({str(request.wanted[0])}))
     reply = await filters.answer(reader.account, request)
     assert (len(reply.matches), reply.unsearched) == (5, request.wanted[:1])
+
+
+async def test_no_record_is_searched_that_contradicts_the_logged_access(vault, monkeypatch):
+    asked = spy(monkeypatch, CustodianClient, "matches")
+    await vault.ask("GET", SEARCH + "status=final")
+    ((_, reader, request),), filters = asked, vault.hospital.dispatcher.filters
+    found = await filters.readers.access(ShowAccess(request.access_id, reader.account))
+    others = [{name: (bytes(16),)} for name in ("compartments", "classes", "authors", "encounters", "records")]
+    for declared in {"months": (202001, 202001)}, {"months": (201901, 201912)}, *others:
+        logged = replace(found, request=replace(found.request, **declared))
+        monkeypatch.setattr(type(filters.readers), "access", AsyncMock(return_value=logged))
+        matches = (await filters.answer(reader.account, request)).matches
+        assert len(matches) == (6 if declared == {"months": (202001, 202001)} else 0), declared
 
 
 async def test_own_keys_spare_the_validators_and_go_only_to_our_gateways(vault, monkeypatch):
