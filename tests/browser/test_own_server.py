@@ -135,7 +135,8 @@ def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Vis
     his = patient.page.get_by_role("listitem").filter(has_text=PEOPLE[PRACTITIONER])
     patient.can_use("Kinds of records")
     expect(his).to_have_count(1)
-    patient.misses("vaccinations")
+    for absent in ("vaccinations", "treatments", "medical devices"):
+        patient.misses(absent)
 
     doctor.go("With the patient")
     patient.scans(doctor)

@@ -3,7 +3,7 @@
 Patients and privacy officers get the same explanations.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import chain, combinations, islice
 from typing import get_args
 
@@ -14,6 +14,7 @@ from p2pledger.client.access_marks import GATEWAY
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_names import StaffId, StaffNames
@@ -33,6 +34,7 @@ from p2pledger.wallet.keyring import Custodian
 
 _LABEL_SETS_MAX = 256
 """How many combinations of an entry's labels are tried: all of them for up to eight labels."""
+_OBSERVATIONS = ("vital-signs", "laboratory", "social-history")
 
 
 async def line_at(ledger: LedgerClient, ref: LineRef) -> LogLine:
@@ -100,20 +102,29 @@ class LogExplainer:
         return await trio.to_thread.run_sync(explained)
 
     async def explain_to_patient(self, lines: Sequence[LogLine]) -> list[Explanation]:
-        """Explain entries, and name for each lease the classes that the gateway reports to have shown under it."""
-        shown = {one.access_id: set[str]() for one in lines if leases.is_opening(one)}
-        for pid in {one.pid for one in lines if one.access_id in shown}:
-            for detail in await trio.to_thread.run_sync(AccessDetails(self._tables).of, pid):
-                for lease in shown.keys() & detail.access_ids:
-                    shown[lease].update(map(_class_by_name, detail.records))
+        """Explain entries with only the classes that were shown, where the chain's line cannot say that."""
+        reported = await trio.to_thread.run_sync(self._reported_classes, lines)
         return [
-            replace(one, classes=one.classes or tuple(x for x in CLASSES if x in shown.get(line.access_id, ())))
+            replace(one, classes=shown_classes(one.classes, reported[line.access_id]))
+            if line.access_id in reported
+            else one
             for line, one in zip(lines, await self.explain(lines), strict=True)
         ]
 
+    def _reported_classes(self, lines: Sequence[LogLine]) -> dict[bytes, set[str]]:
+        """Return what gateways have shown under each lease, and under each access whose one record may be imaginary."""
+        scopes = AccessScopes(self._tables)
+        unclear = [one for one in lines if leases.is_opening(one) or (_is_single(one) and scopes.of(one) is None)]
+        shown: dict[bytes, set[str]] = {one.access_id: set() for one in unclear}
+        for pid in {one.pid for one in unclear}:
+            for detail in AccessDetails(self._tables).of(pid):
+                for access in shown.keys() & detail.access_ids:
+                    shown[access].update(map(_class_by_name, detail.records))
+        return shown
+
     def _empty_searches(self, lines: Sequence[LogLine]) -> set[bytes]:
         """Return the accesses under which a gateway reports that it showed nothing. They name one imaginary record."""
-        single = [x for x in lines if x.access_id.startswith(GATEWAY) and x.n_records == 1 and x.decision == Code.OK]
+        single = [*filter(_is_single, lines)]
         details = [one for pid in {line.pid for line in single} for one in AccessDetails(self._tables).of(pid)]
         reported = {access for one in details for access in one.access_ids}
         shown = {access for one in details if one.records for access in one.access_ids}
@@ -123,6 +134,16 @@ class LogExplainer:
         """Return a person's newest credential for each role that they have ever had."""
         rows = [await self._ledger().current(state_keys.credential(person[1], role)) for role in get_args(Role)]
         return [decode(Credential, row, limits.STATE_VALUE_BYTES_MAX) for row in rows if row is not None]
+
+
+def shown_classes(requested: Collection[str], reported: Collection[str]) -> tuple[str, ...]:
+    """Return the requested classes that a report bears out, or else the report's. It has one for all Observations."""
+    confirmed = [one for one in requested if ("observation" if one in _OBSERVATIONS else one) in reported]
+    return tuple(one for one in CLASSES if one in (confirmed or reported))
+
+
+def _is_single(line: LogLine) -> bool:
+    return line.access_id.startswith(GATEWAY) and line.n_records == 1 and line.decision == Code.OK
 
 
 def _class_by_name(record: str) -> str:
