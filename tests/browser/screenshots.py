@@ -39,7 +39,10 @@ def of_doctor(hospitals: Hospitals) -> Image.Image:
         doctor.press("Find the patient")
         expect(doctor.page.locator("canvas").first).to_be_visible()
     doctor.sees(f"Records from {A} and {B}.")
-    return picture(doctor, 1280, 800)
+    image = picture(doctor, 1280, 800)
+    for name in ("Allergies", "Medicines", "Problems"):
+        expect(doctor.page.get_by_role("region", name=name, exact=True)).to_be_in_viewport()
+    return image
 
 
 def of_patient(hospitals: Hospitals) -> Image.Image:

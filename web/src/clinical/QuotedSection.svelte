@@ -12,7 +12,7 @@
 <Entries entries={section.entries} {label} />
 {#snippet text()}
   <!-- svelte-ignore a11y_no_noninteractive_tabindex (keyboard users must be able to scroll a wide table) -->
-  <div class="scrolls" role="group" aria-label={label} tabindex="0">
+  <div class="scrolls quoted" role="group" aria-label={label} tabindex="0">
     {#if section.narrative.length}<Narrative nodes={section.narrative} />{:else}{clinicalWords.letter.noNarrative}{/if}
   </div>
 {/snippet}

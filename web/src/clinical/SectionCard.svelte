@@ -6,7 +6,6 @@
   import { completenessOf } from './completeness'
   import { getSummary } from './context'
   import Curve from './Curve.svelte'
-  import { isSummary } from './documents'
   import { dangerousFirst, isDangerous } from './entries'
   import Entries from './Entries.svelte'
   import EntryName from './EntryName.svelte'
@@ -37,8 +36,8 @@
   const medicines = $derived(section === 'medicines' ? medicinesOf(entries) : null)
   const listed = $derived(medicines ? [] : (alerts?.current ?? entries.filter((one) => one.isCurrent && !(all.length && one.measurement)).sort(dangerousFirst)))
   const ended = $derived((alerts ?? medicines)?.ended ?? entries.filter((one) => !one.isCurrent))
-  // An unread letter that is no summary is named only where the section would otherwise look empty.
-  const quotations = $derived(summary.chart.quotations(section).filter((one) => one.section || one.hasFailed || isSummary(one.document) || ended.length === entries.length))
+  // A letter that was never meant to be read here is named only where the section would otherwise look empty.
+  const quotations = $derived(summary.chart.quotations(section).filter((one) => one.section || one.hasFailed || ended.length === entries.length))
   const isQuoted = $derived(quotations.some((one) => one.section))
   const isUrgent = $derived(alerts ? alerts.warnings.length > 0 : section === 'allergies' && listed.some(isDangerous))
 </script>

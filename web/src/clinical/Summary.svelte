@@ -40,7 +40,7 @@
     summary: [['results'], ['vitals'], ['letters']],
     more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
   }
-  const FIRST_COLUMNS: Section[][] = [['allergies'], ['alerts', 'medicines'], ['problems']]
+  const FIRST_COLUMNS: Section[][] = [['allergies'], ['medicines'], ['alerts', 'problems']]
   let view = $state<keyof typeof told.views>('summary')
   let opened = $state.raw<Entry>()
 
@@ -63,8 +63,6 @@
   const patchy = $derived(chart.incomplete.filter((one) => !explained.includes(one)))
   const silent = $derived(chart.isLoading || (uncovered.length && chart.hospitals.length < 2) ? [] : chart.hospitals.filter((name) => !chart.failures.has(name) && !chart.entries.some((one) => one.source.name === name)))
   const lacking = $derived([...new Set([...chart.incomplete, ...silent, ...(absent?.names ?? []), ...(uncovered.length ? [sourceWords.uncovered] : chart.isLimited ? [sourceWords.sensitive] : [])])])
-  /** A document's tables need the whole width. */
-  const isQuoting = $derived(FIRST_COLUMNS.flat().some((one) => chart.quotations(one).some(({ section }) => section && !section.isResolved && JSON.stringify(section.narrative).includes('"tag":"table"'))))
 </script>
 
 <svelte:window onbeforeprint={() => printing.begin(joinTexts([name, born, number && told.number(number)], ' · '))} onafterprint={() => printing.end()} />
@@ -111,7 +109,7 @@
   <Timeline />
 {:else}
   {#if view === 'summary' || printing.isActive}
-    <div class="essentials" class:columns={!isQuoting}>
+    <div class="columns">
       {#each FIRST_COLUMNS as sections (sections)}<div>{#each sections as section (section)}<SectionCard {section} />{/each}</div>{/each}
     </div>
   {/if}
@@ -136,8 +134,13 @@
   /* On a desktop, the three lists stand side by side, and each row runs on like a sentence. */
   @media screen and (width > 64rem) {
     .banner { margin-top: 0.5rem; }
-    .essentials :global(.card) { margin-top: 0.6rem; padding: 0.6rem 0.9rem; }
+    .columns :global(.card) { margin-top: 0.6rem; padding: 0.6rem 0.9rem; }
     .columns { display: grid; grid-template-columns: repeat(3, minmax(0, 1fr)); gap: 0.6rem; }
+    /* A document's wide table needs more room, or its last column, often the status, would be out of sight. */
+    .columns:global(:has(div > .quoted tr > :nth-child(4))) { grid-template: auto 1fr / repeat(2, minmax(0, 1fr)); row-gap: 0; }
+    .columns > :nth-child(2) { grid-row: span 2; }
+    .columns :global(.quoted table) { font-size: 0.85rem; }
+    .columns :global(.quoted :is(th, td)) { padding: 0.15rem 0.3rem; }
     .columns :global(.stacks thead) { position: absolute; width: 1px; height: 1px; overflow: hidden; clip-path: inset(50%); }
     .columns :global(.stacks tbody tr) { display: flex; flex-wrap: wrap; align-items: baseline; column-gap: 0.5rem; padding: 0.15rem 0; }
     .columns :global(.stacks tbody :is(th, td)) { width: auto; padding: 0; }

@@ -60,7 +60,7 @@ function mayHaveSections({ resource, record }: Entry): boolean {
   return !isFromPatient(resource) && (!!quotedUnder(codes) || files.some((one) => mayBeStructured(one?.contentType)))
 }
 
-export function isSummary({ resource, title, detail }: Entry): boolean {
+function isSummary({ resource, title, detail }: Entry): boolean {
   if (resource?.resourceType !== 'DocumentReference' && resource?.resourceType !== 'Composition') return false
   const type = { coding: valuesAt(resource, 'type.coding').filter(Boolean) } as CodeableConcept
   return hasCode(type, 'summaryLoinc') || matches('summaryText', `${title} ${detail}`)
