@@ -1,6 +1,6 @@
 """One browser, and one consortium with the story of `p2pledger demo --pages`: `make test-pages`."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -49,10 +49,10 @@ def visit(browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[Visit]:
     """A new phone of 320 px at an address. No script may fail, break the content policy or ask anybody else."""
     wrong: list[str] = []
 
-    def opened(address: str, **options: Any) -> Visitor:
+    def opened(address: str, partners: Sequence[str] = (), **options: Any) -> Visitor:
         context = browser.new_context(**{"viewport": {"width": 320, "height": 700}, "locale": "en-GB", **options})
         context.set_default_timeout(PATIENCE_MS)
-        own = (urlsplit(address).netloc, "")
+        own = [urlsplit(one).netloc for one in (address, *partners, "")]
         context.on("request", lambda asked: urlsplit(asked.url).netloc in own or wrong.append(asked.url))
         page = context.new_page()
         page.on("pageerror", lambda error: wrong.append(str(error)))

@@ -49,7 +49,8 @@ def phone(hospital: Hospital, visit: Visit) -> Visit:
     """Open the portal on a new phone that has passkeys."""
 
     def opened(**options: object) -> Visitor:
-        visitor = visit(hospital.portal, **options)
+        # Signing in asks each hospital's portal for a copy of the wallet.
+        visitor = visit(hospital.portal, [one.portal for one in hospital.region.hospitals.values()], **options)
         visitor.gets_passkeys()
         return visitor
 

@@ -72,6 +72,16 @@ def sees_the_document(reader: Visitor, hospital: str) -> None:
     reader.misses("Incomplete")
 
 
+def joins_lakeside(region: Region, patient: Visitor, clerk: Visitor, number: str) -> None:
+    """Claim a record at Lakeside Hospital in City Hospital's portal."""
+    finds_at_the_desk(clerk, number)
+    clerk.press("Show the code")
+    patient.follows(f"{region.city.portal}#{clerk.shown_qr_code().partition('#')[2]}")
+    clerk.page.close()
+    patient.press("Claim my record")
+    patient.sees("Complete up to")
+
+
 def appoints(patient: Visitor, carer: Visitor) -> None:
     patient.go("People I trust")
     patient.go("Let somebody act for me")
@@ -100,11 +110,12 @@ def hides_her_visit(patient: Visitor) -> None:
     patient.sees("Lift the restriction")
 
 
-def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(person: Visit) -> None:
+def test_patient_carer_and_doctor_read_and_each_opening_is_one_entry(region: Region, person: Visit) -> None:
+    """The carer is enrolled at the other hospital."""
     patient, carer, clerk = person(), person(), person(CLERK)
     joins(patient, clerk, "1001")
-    joins(carer, clerk, "1002")
     clerk.page.close()
+    joins_lakeside(region, carer, person(CLERK, region.lakeside), "2001")
     patient.can_use("My results")
     patient.go("My medicines")
     patient.can_use("Warfarin")
@@ -187,12 +198,7 @@ def test_she_asks_for_a_deletion_blocks_a_stranger_and_takes_the_block_along(reg
     assert region.city.results("1003") == ["1003-result-0-0"]
     assert region.city.results("1003", NURSE) in ([], 403)
 
-    clerk = person(CLERK, region.lakeside)
-    finds_at_the_desk(clerk, "2003")
-    clerk.press("Show the code")
-    patient.follows(f"{region.city.portal}#{clerk.shown_qr_code().partition('#')[2]}")
-    clerk.page.close()
-    patient.press("Claim my record")
+    joins_lakeside(region, patient, person(CLERK, region.lakeside), "2003")
     patient.sees(f"For your records at {B}, you have not blocked: {nurse}")
     patient.can_use("Equal blocks at two hospitals")
     patient.press("Block them there too")
