@@ -334,18 +334,8 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         nursery.start_soon(_register_gateway_key, directory, staff_keys, closer, tried)
         if directory.copy is not None:
             nursery.start_soon(directory.copy.follow)
-        parts = _Parts(
-            directory,
-            decisions,
-            sessions,
-            leases,
-            details,
-            links,
-            others,
-            upstream,
-            store,
-            _hints(setup, store, nursery),
-        )
+        hints = _hints(setup, store, nursery)
+        parts = _Parts(directory, decisions, sessions, leases, details, links, others, upstream, store, hints)
         rules = await _rules(setup, custodian, policy, nursery)
         own_records, writes, extra_routes = _overlay(setup, parts, rules.labels) or _vault(setup, parts, rules.labels)
         exports = Exports(ExportStore.configured(store, setup.folder, config), own_records, nursery, setup.now_s)

@@ -4,7 +4,7 @@ import pytest
 
 from tests.privacy.__main__ import main
 from tests.privacy.campaign import SHORT_RUN, run_seed
-from tests.privacy.harness.older_exchange import older_exchange
+from tests.privacy.harness.gateway import older_exchange
 from tests.privacy.report import explain
 
 

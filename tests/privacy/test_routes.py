@@ -6,7 +6,7 @@ from functools import cache
 import pytest
 
 from tests.privacy.generators.cases import generate
-from tests.privacy.harness.older_exchange import older_exchange
+from tests.privacy.harness.gateway import older_exchange
 from tests.privacy.harness.play import play
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.readers import SERVICE, Caller, Scope

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySe
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE
 from p2pledger.gateway.serve import run, run_patient_gateway
-from p2pledger.gateway.sources.remote import RemoteGateway
+from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
 from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
@@ -208,3 +208,8 @@ def watching_routes(on_offered: Callable[[str], None], on_used: Callable[[str], 
 
     with patch.object(Route, "__init__", made), patch.object(Route, "matches", matched):
         yield
+
+
+def older_exchange() -> AbstractContextManager[object]:
+    """Make our gateway ask the other member as browsers and gateways of release 0.4.0 do, which get no lease."""
+    return patch.object(RemoteGatewayReader, "_by_newest_route", lambda _, fetch, message: fetch(message.ask))
