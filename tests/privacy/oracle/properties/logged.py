@@ -203,7 +203,7 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if isinstance(query, queries.Search) and exchange.status == 403 and query.names_patient_by == "id":
         is_asked = state.chart(query.patient) and views[-1].scopes(caller, query.type, "s")
         is_asked = is_asked and (query.join is None or views[-1].scopes(caller, query.join.other, "s"))
-        if is_asked and not _lines(judge, exchange, query.patient, _SAME_DENIAL_S):
+        if is_asked and not _has_refusal(judge, exchange, query.patient):
             yield _finding("refusal not logged", exchange)
     record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None
     if record and record.chart and record.site == OURS and not state.settings.in_vault(OURS) and exchange.status == 404:
@@ -215,6 +215,16 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             not one.is_allowed or exchange.start_s < one.time_s < exchange.end_s + 2 for one in lines
         ):
             yield _finding("refusal not logged", exchange, record)
+
+
+def _has_refusal(judge: Judge, exchange: Exchange, chart: str) -> bool:
+    """Equal refusals count once. If the first was by id, its line follows from the journal within a second."""
+    own = (one for one in judge.transcript.before(exchange) if one.ask.caller.subject == exchange.ask.caller.subject)
+    sent_s = max((one.end_s + 1 for one in own if one.status in (404, 422)), default=0)
+    later = _lines(judge, exchange, chart, 0, may_follow=True)
+    return bool(_lines(judge, exchange, chart, _SAME_DENIAL_S)) or any(
+        x.time_s <= sent_s and not x.is_allowed for x in later
+    )
 
 
 def _wrong_patient(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
