@@ -13,6 +13,7 @@ from tests.unit.gateway.test_merged_chart import all_pages, following
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import lakeside, matches, person, warnings
 from tests.vendors.hosting import vendor_place
+from tests.vendors.mocks import MOCKS
 
 pytestmark = pytest.mark.slow
 NEWEST = "Observation?patient=ann&_sort=-date&_count=4"
@@ -61,6 +62,21 @@ async def test_the_pages_of_a_long_search_have_each_visible_record_in_order(tmp_
         first = await place.get(NEWEST)
         assert "total" not in first.json()
         assert await all_pages(place, first) == names(day for day in reversed(range(30)) if day not in hidden)
+
+
+@pytest.mark.extended("privacy")
+@pytest.mark.parametrize("vendor", MOCKS)
+async def test_every_profile_answers_each_kind_of_request_for_a_long_chart(tmp_path, vendor):
+    async with vendor_place(tmp_path, vendor) as (place, _):
+        admit(place, *map(result, range(12)), result(12, **RESTRICTED))
+        assert await all_pages(place, await place.get(NEWEST + "&_total=none")) == names(reversed(range(12)))
+        everything = await all_pages(
+            place, await place.get("Patient/ann/$everything?_type=Patient,Observation&_count=5")
+        )
+        assert sorted(everything) == sorted(["ann", *names(range(12))])
+        assert matches(await place.get("Observation/$lastn?patient=ann&code=8867-4")) == ["r11"]
+        shown = {one["resource"]["id"] for one in (await place.get("Patient/ann/$summary")).json()["entry"]}
+        assert "r11" in shown and "r12" not in shown
 
 
 async def test_hidden_records_do_not_decide_whether_there_is_a_total(place):
