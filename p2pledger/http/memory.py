@@ -46,6 +46,15 @@ def separate_account() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def released_on_failure() -> Iterator[None]:
+    """Release what the block has reserved if it fails, so that the request can try a cheaper way."""
+    with separate_account():
+        yield
+        held = 0 if (account := _account.get()) is None else account.held
+    reserve(held)
+
+
 @dataclass
 class _Account:
     budget: MemoryBudget

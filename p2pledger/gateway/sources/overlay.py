@@ -26,7 +26,7 @@ from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
-from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
+from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to, targets_in
 from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
 from p2pledger.gateway.sources.lists import OverlayLists, Wanted
@@ -35,6 +35,7 @@ from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, 
 from p2pledger.gateway.sources.page_fetch import PageFetch
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
+from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.gateway.upstream.charts import (
     ChartRecord,
     in_charts,
@@ -46,8 +47,8 @@ from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, Upst
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.gateway.upstream.notices import ONLY_LATEST
-from p2pledger.http.errors import RequestError
-from p2pledger.http.memory import separate_account
+from p2pledger.http.errors import TOO_MANY, RequestError
+from p2pledger.http.memory import released_on_failure, separate_account
 
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
@@ -285,10 +286,10 @@ class OverlayReader:
         )
         if requester is None:
             return self._remember_targets(query, await self._search_own(query, fetch)).with_warnings(warnings)
-        charts, listing = await self._list(query, requester, fetch)
-        while await fetch.widen(listing.matches, listing.withheld):
-            with separate_account():  # The lookups of one round are not needed in the next.
-                charts, listing = await self._list(query, requester, fetch)
+        if (enough := await self._list_enough(query, requester, fetch)) is None:
+            allow_time_for(self.upstream.records_max)
+            return await self.search(query, resource_types, patient, parameters, replace(part, enough=PAGE_MAX))
+        charts, listing = enough
         matches, asked = listing.matches, (*resource_types, *parameters)
         if await self.authoriser.has_new_links(query, requester, patient, asked, tuple(one.key for one in matches)):
             return await self.search(query, resource_types, patient, parameters, part, fetched)
@@ -299,6 +300,24 @@ class OverlayReader:
         withheld = self._withheld(((x.item, x.patients) for x in fetch.before_cut(listing.withheld)), parameters)
         page = await gate.select(query, listed, part, partial(self._open_charts, query, charts))
         return self._remember_targets(query, fetch.finish(page.with_warnings(warnings))).with_warnings(withheld)
+
+    async def _list_enough(
+        self, query: RecordQuery, requester: Requester, fetch: PageFetch
+    ) -> tuple[dict[str, Prediction], Listing] | None:
+        """List results until enough are visible. Return None if counting so many costs more than a request may."""
+        try:
+            with released_on_failure():
+                charts, listing = await self._list(query, requester, fetch)
+                fetch.require_countable()
+                while await fetch.widen(listing.matches, listing.withheld):
+                    with separate_account():  # The lookups of one round are not needed in the next.
+                        charts, listing = await self._list(query, requester, fetch)
+                    fetch.require_countable()
+        except RequestError as failure:
+            if failure.fault is TOO_MANY and fetch.can_count_less:
+                return None
+            raise
+        return charts, listing
 
     async def _find(
         self, query: RecordQuery, requester: Requester | None, fetch: PageFetch, owner: str

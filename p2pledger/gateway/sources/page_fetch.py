@@ -18,6 +18,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.hints import Hints, HintTable, Key
+from p2pledger.gateway.labels.lookup import LOOKUP_FAILED
 from p2pledger.gateway.search.page_orders import PAGE_LINK_S, fingerprint
 from p2pledger.gateway.search.paging import PAGE_MAX, Parameters, Result, Slice
 from p2pledger.gateway.search.references import comma_lists, name_of
@@ -163,6 +164,18 @@ class PageFetch:
                     self._bookmarks[key] = results.ordered.bookmarks[name]
         self.hints.note(_BOOKMARKS, {self._key(listed): (msgspec.json.encode([*self._bookmarks.items()]).decode(),)})
         return replace(page.with_warnings(self.warnings), is_cut=True)
+
+    @property
+    def can_count_less(self) -> bool:
+        """Whether the page would need fewer records without a total."""
+        return self.fetched is None and self._is_partial and (self.part.enough or 0) > PAGE_MAX
+
+    def require_countable(self) -> None:
+        """Raise TOO_MANY if the lookups have failed for many records, most of which were only fetched to be counted."""
+        if LOOKUP_FAILED in self.warnings and self.can_count_less:
+            count = sum(len(self._items_of(owner)) for owner in self._short)
+            if count > 2 * PAGE_MAX:
+                raise RequestError(TOO_MANY)
 
     @property
     def _is_partial(self) -> bool:

@@ -8,10 +8,13 @@ from datetime import date, timedelta
 import pytest
 
 from p2pledger.demo import r4_server
+from p2pledger.gateway.labels import fetcher
+from p2pledger.gateway.sources import overlay, page_fetch
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_merged_chart import all_pages, following
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import lakeside, matches, person, warnings
+from tests.unit.gateway.ward import ref, resource
 from tests.vendors.hosting import vendor_place
 from tests.vendors.mocks import MOCKS
 
@@ -105,6 +108,18 @@ async def test_the_client_or_the_hospital_can_do_without_the_total(place):
     assert await totals() == [201, None, 201]
     object.__setattr__(place.running.fhir.reads, "counted_max", 10)
     assert await totals() == [None, None, 201]
+
+
+async def test_a_search_that_is_too_costly_to_count_loses_its_total_and_no_record(place, monkeypatch):
+    """Each report needs a request for its missing result, and the limit allows 20."""
+    monkeypatch.setattr(fetcher, "_REQUESTS_MAX", 20)
+    for module in overlay, page_fetch:
+        monkeypatch.setattr(module, "PAGE_MAX", 10)
+    reports = [resource(f"DiagnosticReport/r{at}", result=[ref(f"Observation/{at}")]) for at in range(25)]
+    admit(place, *reports, limit=5_000)
+    first = await place.get("DiagnosticReport?patient=ann&_count=10")
+    assert "total" not in first.json() and not any("may be missing" in text for text in warnings(first))
+    assert await all_pages(place, first) == names(range(25))
 
 
 async def test_changes_between_pages_lose_no_other_record(place):
