@@ -101,6 +101,7 @@ class _Player:
         transcript.contradicted = await installation.settle_journals()
         await installation.custodians[OURS].service.summaries.anchor()
         readers = {did: name for name, did in installation.custodians[OURS].staff_ids().items()}
+        readers |= {installation.keys_of(one).did: one for one in STAFF}  # An outage may have kept some off the chain.
         readers |= {installation.keys_of(CARER).did: CARER} if installation.state.carers else {}
         transcript.details, transcript.lines, transcript.notifications = {}, {}, installation.notifications
         written = {one.query.record.chart for one in transcript.exchanges if isinstance(one.query, Message)}
