@@ -10,7 +10,7 @@ from functools import partial
 
 from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO, YES
-from tests.privacy.oracle.expectations import DUE, OPTIONAL, Need, Needs
+from tests.privacy.oracle.expectations import DUE, OPTIONAL, OR_WARNING, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.transcript import Exchange
@@ -71,6 +71,10 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         exported = _visible(judge, exchange.origin, judge.matches(exchange.origin))
         is_sound = not exchange.origin.state.outages
         matches = {one: min(need, exported.get(one, OPTIONAL)) for one, need in matches.items() if is_sound}
+        then, now = (judge.views(one)[-1] for one in (exchange.origin, exchange))
+        for stay in (one for one in exported if one in matches and now.is_reducible(one)):
+            if then.whole_labels(stay) != now.whole_labels(stay):  # The file may tell of what has become sensitive.
+                matches[stay] = min(matches[stay], OR_WARNING)
     required = [one for one, need in matches.items() if not _is_excused(judge, exchange, need, one)]
     if _lists_all(exchange):
         shown = {*exchange.shown}
