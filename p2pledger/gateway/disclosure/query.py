@@ -41,6 +41,8 @@ class RecordQuery:
     """The patient in whose chart a read by id is to look, if the request says. Only vaults need to be told."""
     guest: Guest | None = field(default=None, compare=False)
     """Set if the caller is not ours, and so signs their own accesses."""
+    is_for_members: bool = False
+    """Whether Lists are searched by their ids alone, to find the patients on them. Such a List is never shown."""
 
     @property
     def named_purpose(self) -> str | None:

@@ -62,6 +62,8 @@ class JoinedSearch:
     async def page(self, criteria: Criteria, sort: Parameters, keys: Sequence[SortKey], part: Slice) -> Page:
         """Return a page of the results, in the order of the source's own `sort` or else of `keys`."""
         criteria = self._within_scopes(criteria)
+        if _asks_only_for_members(criteria):
+            self.related = replace(self.related, query=replace(self.related.query, is_for_members=True))
         candidates = await self._candidates(criteria, sort)
         records = await self._matching(candidates.records, criteria.joins)
         for key in reversed(keys):
@@ -251,3 +253,10 @@ def _referring(items: Sequence[ExtractedResource], join: Join) -> list[Parameter
 
 def _items(records: Sequence[GrantedRecord]) -> list[ExtractedResource]:
     return [one.item for one in records]
+
+
+def _asks_only_for_members(criteria: Criteria) -> bool:
+    """Return whether a search uses Lists only as `Patient?_list=ID` does, and so tells nothing else about them."""
+    lists = [(join, one) for join in criteria.joins for one in join.branches if "List" in one.types()]
+    forms = {(join.name, one.resource_type, one.joins, *(name for name, _ in one.filters)) for join, one in lists}
+    return criteria.resource_type == "Patient" and forms == {("item", "List", (), "_id")}

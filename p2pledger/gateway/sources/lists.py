@@ -17,9 +17,11 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.editing import edited
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice
-from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.search.references import name_of, target_of
 from p2pledger.gateway.sources.directory import DirectoryRecords
 from p2pledger.gateway.sources.matches import UNDECIDED, Match, Matcher, Preview, Verdicts, is_allowed, opened
 from p2pledger.gateway.sources.withheld import (
@@ -144,11 +146,28 @@ class OverlayLists:
         warnings += [SHARED_WITHHELD] * bool(mentioned)
         warnings += [UNIDENTIFIED_WITHHELD] * (False in await self.directory.labeller.are_marked(unidentified))
         by_key: dict[str, Match | GrantedRecord] = {one.key: one for one in listing.matches}
+        if query.is_for_members:
+            by_key.update((one.key, _visible_members(one, base)) for one in mentioned if _is_worklist(one.item))
         by_key.update((one.key, one) for one in directory.public)
         listed = [by_key[key] for key in map(name_of, items) if key in by_key]
         return _Results(
             listed, mentioned, [one for one in directory.labelled if one.resource_type in EQUIPMENT], warnings
         )
+
+
+def _is_worklist(item: ExtractedResource) -> bool:
+    is_of_a_chart = (
+        "subject" in item.resource or "encounter" in item.resource or "Patient" in str(item.resource.get("source"))
+    )
+    return item.resource_type == "List" and not is_of_a_chart
+
+
+def _visible_members(worklist: Match, base: str) -> Match:
+    """Reduce a List to the patients who allow it, so that one objector does not take the others off a handover."""
+    resource, allowed = worklist.item.resource, {("Patient", one) for one in worklist.patients}
+    named = values_at(resource, ["entry", "item", "reference"])
+    entries = [{"item": {"reference": one}} for one in named if target_of(one, base) in allowed]
+    return Match(worklist.key, edited({**resource, "entry": entries}), worklist.shares)
 
 
 def _within_limits(query: RecordQuery, items: Sequence[ExtractedResource]) -> list[ExtractedResource]:

@@ -251,3 +251,14 @@ async def test_a_wildcard_asks_the_chain_only_about_what_it_finds(place):
         before = rounds(place)
         assert {*found(await place.get("Patient?_id=ann&_revinclude=*", **token), "include")} == {"pulse", "stay-ann"}
         assert rounds(place) - before <= 3
+
+
+@pytest.mark.slow
+async def test_an_objector_on_a_handover_list_takes_nobody_else_off_it(place):
+    for name in ("ann", "ben", "cy"):
+        admit(place, name, consents=name != "ben")
+    put(place, resource("List/night", title="Ben", entry=[{"item": ref(f"Patient/{one}")} for one in ("ann", "ben")]))
+    answer = await place.get("Patient?_list=night&_revinclude=List:item")
+    assert (found(answer), found(answer, "include"), "withheld" in answer.text) == (["ann"], [], True)
+    assert not found(await place.get("Patient?_list=night&_has:List:item:title=Ben"))
+    assert (await place.get("List/night")).status_code == 404
