@@ -177,7 +177,8 @@ def _sealed_anew(
 
 
 def _about_copy(one: Relabelled) -> str:
-    return "" if one.reduced is None else f" {sha256(one.reduced).hex()} {one.earlier_copy}"
+    """Give a reduced copy a batch of its own, because the chain may have an equal one that was erased or lost."""
+    return "" if one.reduced is None else secrets.token_hex(16)
 
 
 @dataclass(frozen=True, slots=True)

@@ -146,7 +146,12 @@ class RecordIntake:
     async def _renew_copies(self, context: IngestContext, patient: Patient) -> None:
         if context.judges.is_narrow and context.tells_reasons:
             copies = StayCopies(ChartLabeller(self.vault, context.judges, self._facts), self.replicas)
-            await copies.renew(self.ledger(), context, patient)
+            try:
+                await copies.renew(self.ledger(), context, patient)
+            except Refused as error:
+                if error.code is not Code.E_ERASED:  # The erasure of a copy must not stop the chart's other writes.
+                    raise
+                _log.warning("relabelling_incomplete", withheld=1, unreadable=0)
 
     async def finish(self, pid: bytes, batches: Collection[bytes]) -> None:
         """Finish any interrupted write of these batches, before their records are said to exist. Raises like `take`."""
