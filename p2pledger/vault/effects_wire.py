@@ -60,6 +60,14 @@ class NameEssentials(Record, frozen=True, tag=187):
     pid: Bytes16
 
 
+class NameRecords(Record, frozen=True, tag=473):
+    """Ask for the handles with which the calling patient can permit single records. Reply: RecordHandlesReply."""
+
+    pid: Bytes16
+    records: Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...], Meta(max_length=VISITS_MAX)]
+    """Each as `Type/id`, in the vault or on the hospital's FHIR server."""
+
+
 class AudienceRow(Record, frozen=True):
     """The staff who match all of these fields. An empty field matches everybody."""
 
@@ -140,5 +148,11 @@ class EssentialsReply(Record, frozen=True, tag=187):
     classes: tuple[Handle, ...]
 
 
-EffectsRequest: TypeAlias = DescribeEffects | PreviewEffects | NameVisits | NameEssentials
-EffectsAnswer: TypeAlias = EffectsReply | PreviewReply | VisitsReply | EssentialsReply
+class RecordHandlesReply(Record, frozen=True, tag=473):
+    """The handles of each record in the request. There are none if several servers use its id."""
+
+    records: tuple[tuple[Handle, ...], ...]
+
+
+EffectsRequest: TypeAlias = DescribeEffects | PreviewEffects | NameVisits | NameEssentials | NameRecords
+EffectsAnswer: TypeAlias = EffectsReply | PreviewReply | VisitsReply | EssentialsReply | RecordHandlesReply

@@ -23,7 +23,7 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.policies.conditions import Condition, decode_conditions
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes32
-from p2pledger.records.consent_names import names_of, with_upstream
+from p2pledger.records.consent_names import SEVERAL, names_of, with_upstream
 from p2pledger.records.essentials import essential_handles
 from p2pledger.records.manifest import encounter_name
 from p2pledger.records.vault import Vault
@@ -37,9 +37,11 @@ from p2pledger.vault.effects_wire import (
     EffectsRequest,
     EssentialsReply,
     NameEssentials,
+    NameRecords,
     NameVisits,
     PreviewEffects,
     PreviewReply,
+    RecordHandlesReply,
     SightRow,
     VisitsReply,
 )
@@ -73,6 +75,8 @@ class ConsentExplainer:
                 return await trio.to_thread.run_sync(_previewed, situation, request.operations)
             case NameVisits():
                 return await trio.to_thread.run_sync(self._visits, request)
+            case NameRecords():
+                return await trio.to_thread.run_sync(self._records, request)
             case NameEssentials():
                 return EssentialsReply(essential_handles(self.custodian, request.pid))
         assert_never(request)
@@ -100,6 +104,15 @@ class ConsentExplainer:
         policy = ledger.epochs.charters.newest.parameters.default_policy
         setting = EvaluationContext(policy, ledger.time.now_ms(), held.is_deceased)
         return Situation(held, setting, openings, staff, list(await ledger.organisations()))
+
+    def _records(self, request: NameRecords) -> RecordHandlesReply:
+        stored = names_of(self.custodian, request.pid, list(self.vault.chart(request.pid)))
+        names = with_upstream(stored, self.custodian, request.pid, request.records)
+        return RecordHandlesReply(
+            tuple(
+                () if f"{SEVERAL}record/{x}" in names.handles else names.every("record", x, x) for x in request.records
+            )
+        )
 
     def _visits(self, request: NameVisits) -> VisitsReply:
         references = [*map(encounter_name, request.encounters)]

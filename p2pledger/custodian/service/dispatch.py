@@ -127,7 +127,14 @@ from p2pledger.vault.discovery_wire import (
     KeepEmergencyNote,
     ReadEmergencyNote,
 )
-from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameEssentials, NameVisits, PreviewEffects
+from p2pledger.vault.effects_wire import (
+    DescribeEffects,
+    EffectsRequest,
+    NameEssentials,
+    NameRecords,
+    NameVisits,
+    PreviewEffects,
+)
 from p2pledger.vault.enrolment_wire import (
     ConsentsDescription,
     DescribeConsents,
@@ -416,7 +423,7 @@ class CustodianDispatcher:
                 return ReaderNotesReply(await self._notes.of(patient.did))
             case ExchangeSpareKeys():
                 return SpareKeysReply(await self._spare_keys.exchange(patient, request.sealed))
-            case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials():
+            case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials() | NameRecords():
                 await self._proposals.settle(patient.did)
                 return await self._explainer.answer(request)
             case SearchStaff():

@@ -15,7 +15,7 @@ from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault import custodian_wire as wire
 from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
 from p2pledger.vault.discovery_wire import ConfirmChart, FindChart, GetBirthDate, KeepEmergencyNote, ReadEmergencyNote
-from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameVisits, PreviewEffects
+from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     DescribeConsents,
     DescribePatient,
@@ -98,6 +98,7 @@ _TABLE = (
     (wire.ListCards | ListReaderNotes | DescribeEffects | PreviewEffects | NameVisits, OWN | PATIENT, ANSWERED),
     (wire.DescribeChartOf | DescribePatientOf | JudgeRequest, OWN, ANSWERED),
     (CheckCard, OWN | PARTNER, ANSWERED),
+    (NameRecords, OWN | PATIENT, ANSWERED),
     (NameEssentials, OWN | PATIENT | PROXY, ANSWERED),
     (wire.KeepCard | KeepReaderNote, OWN | PATIENT | PROXY, FAILS),
     (wire.ProposeConsent | wire.ProposeEnd | wire.ListProposed, OWN | PATIENT, FAILS),

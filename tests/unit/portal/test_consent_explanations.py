@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.essentials import essentials_id, essentials_with
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import KeepCard
-from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameVisits, PreviewEffects
+from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.service import Caller
 from p2pledger.wallet.consents import Scope, grant_consent, revoke_consent
@@ -49,7 +49,13 @@ async def test_a_patient_alone_learns_what_her_consents_do(tmp_path: Path) -> No
         preview = await service.answer(Caller(ann.account, None), granting)
         assert (preview.changes, preview.obstacles) == ((), (no_research.consent_id,))
 
-        for request in (describing, ending, NameVisits(ann.did, ("7",)), NameEssentials(ann.did)):
+        for request in (
+            describing,
+            ending,
+            NameVisits(ann.did, ("7",)),
+            NameEssentials(ann.did),
+            NameRecords(ann.did, ("Condition/7",)),
+        ):
             with pytest.raises(Rejected) as refusal:
                 await service.answer(Caller(bea.account, None), request)
             assert refusal.value.code is Code.E_ROLE

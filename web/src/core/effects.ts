@@ -8,7 +8,7 @@ import { type Actor } from './readers'
 import { type Row, bytes, row } from './rows'
 import { type VaultLine, askVault } from './vault'
 import * as wire from './wire/vault'
-import { encodeDescribeEffects, encodeNameEssentials, encodeNameVisits, encodePreviewEffects } from './wire/requests'
+import { encodeDescribeEffects, encodeNameEssentials, encodeNameRecords, encodeNameVisits, encodePreviewEffects } from './wire/requests'
 
 /** `ConsentRevoke` and `DefaultRestore`, which name an earlier consent. */
 const ENDING: unknown[] = [21, 27]
@@ -100,5 +100,15 @@ export async function fetchVisitHandles(vault: VaultLine, pid: Bytes, ids: reado
     found.push(...visits.map((own) => ({ own, unclear })))
   }
   demand(found.length === ids.length && found.every((one) => one.own.length), 'a visit without its handle')
+  return found
+}
+
+/** Return the handles of each of these records, given as `Type/id`. */
+export async function fetchRecordHandles(vault: VaultLine, pid: Bytes, names: readonly string[]): Promise<Bytes[][]> {
+  const found = []
+  for (let at = 0; at < names.length; at += VISITS_MAX) {
+    found.push(...(await askVault(vault, encodeNameRecords({ pid, records: names.slice(at, at + VISITS_MAX) }), wire.decodeRecordHandlesReply)).records)
+  }
+  demand(found.length === names.length, 'a record without its handles')
   return found
 }

@@ -14,6 +14,8 @@ export interface Restricting {
   readers?: readonly Actor[]
   purposes?: readonly string[]
   encounters?: readonly Bytes[]
+  /** Records of those visits that stay visible. That takes a permission beside the restriction. */
+  kept?: readonly Bytes[]
   isDefaultOnly?: boolean
   condition?: Condition | null
   toMs?: number

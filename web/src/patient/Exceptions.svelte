@@ -27,7 +27,7 @@
   $effect(() => {
     const people = staff.filter((one) => excepted[one.id]).map((one) => ({ readers: [one] }))
     const hidden = hidesVisits ? visits : []
-    const visitsAt = (patient: Patient) => hidden.filter((one) => one.patient === patient).map((one) => ({ encounters: [...one.own, ...one.unclear] }))
+    const visitsAt = (patient: Patient) => hidden.filter((one) => one.patient === patient).map((one) => ({ encounters: [...one.own, ...one.unclear], kept: one.kept }))
     pick(hidesVisits && !hidden.length ? undefined : (patient) => [...people, ...visitsAt(patient)])
   })
 </script>

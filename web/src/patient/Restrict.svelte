@@ -16,6 +16,7 @@
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import Preview from './Preview.svelte'
+  import { keepVisible } from './reopening'
   import { type Choices, atEach, consentOf, hasRestrictions, signConsents } from './restricting'
   import Unlock from './Unlock.svelte'
   import VisitChoice from './VisitChoice.svelte'
@@ -40,7 +41,7 @@
   const patients = $derived(ticked.filter((one) => wantedAt(one).length))
 
   function wantedAt(patient: Patient): Restricting[] {
-    if (kind === 'visit') return visits.filter((one) => one.patient === patient).map((one) => ({ encounters: [...one.own, ...one.unclear] }))
+    if (kind === 'visit') return visits.filter((one) => one.patient === patient).map((one) => ({ encounters: [...one.own, ...one.unclear], kept: one.kept }))
     if (kind === 'purpose') return purposes.map((one) => ({ purposes: one === 'TREAT' ? [one, 'ETREAT'] : [one] }))
     if (kind === 'condition') return condition ? [{ condition }] : []
     return kind === 'default' ? [{ isDefaultOnly: true }] : []
@@ -51,16 +52,18 @@
     return restrict(pid, wanted, sha256(concat(salt, pack(restrict(pid, wanted, salt)))).subarray(0, 16))
   }
 
-  const draftOf = (patient: Patient) => ({ operations: wantedAt(patient).map((one) => operationOf(patient, one)) })
-  const visitsAt = (patient: Patient) => shown.list(draftOf(patient).operations.map((one) => names.records(patient, readRestriction(one))))
+  const restrictionsAt = (patient: Patient) => wantedAt(patient).map((one) => operationOf(patient, one))
+  const keptAt = (patient: Patient) => keepVisible(patient.view.pid, wantedAt(patient), restrictionsAt(patient).map(([, id]) => bytes(id)))
+  const draftOf = (patient: Patient) => ({ operations: [...restrictionsAt(patient), ...keptAt(patient)] })
+  const visitsAt = (patient: Patient) => shown.list(restrictionsAt(patient).map((one) => names.records(patient, readRestriction(one))))
   const sentences = $derived(
     new Set(patients.flatMap((patient) => wantedAt(patient).map((one) => names.restriction(patient, readRestriction(operationOf(patient, one)), one.condition)))),
   )
 
   async function sign(choicesAt: (patient: Patient) => Choices) {
     await atEach(patients, async (patient) => {
-      const missing = draftOf(patient).operations.filter(([, id]) => !consentOf(patient, bytes(id)))
-      if (missing.length) await signConsents(patient, [...missing, ...choicesAt(patient).operations])
+      const missing = restrictionsAt(patient).filter(([, id]) => !consentOf(patient, bytes(id)))
+      if (missing.length) await signConsents(patient, [...missing, ...keptAt(patient), ...choicesAt(patient).operations])
       await names.keepVisits(patient)
     })
     location.hash = 'may'
@@ -86,7 +89,7 @@
   {/if}
   {#if patients.length}
     {#each sentences as sentence (sentence)}<p class="sentence">{sentence}</p>{/each}
-    <Preview {names} {patients} kind="restrict" {draftOf} exceptionAt={kind === 'visit' ? visitsAt : undefined}>
+    <Preview {names} {patients} kind="restrict" {draftOf} exceptionAt={kind === 'visit' && !visits.some((one) => one.kept?.length) ? visitsAt : undefined}>
       {#snippet children(choicesAt)}<Unlock action={told.action} tone="danger" use={() => sign(choicesAt)} />{/snippet}
     </Preview>
   {/if}

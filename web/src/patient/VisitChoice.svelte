@@ -1,6 +1,6 @@
 <!-- Which visits a patient hides. Only her records say which there are, so this needs an unlock. -->
 <script lang="ts">
-  import { equal } from '../core/bytes'
+  import { type Bytes, equal } from '../core/bytes'
   import { type Wallet } from '../core/keyring'
   import Form from '../parts/Form.svelte'
   import { words } from '../words'
@@ -24,6 +24,7 @@
   let opened = $state.raw<Wallet>()
   let count = $state(PAGE)
   let ticked = $state<Record<string, boolean>>({})
+  let kept = $state.raw<[Essential, Bytes[]][]>([])
   const picked = $derived(loaded?.visits.filter((one) => ticked[keyOf(one)]) ?? [])
   /** A ticked visit stays in sight when older ones push it down. */
   const listed = $derived(loaded?.visits.filter((one, at) => at < count || ticked[keyOf(one)]) ?? [])
@@ -47,15 +48,19 @@
   }
 
   /** From a FHIR server, a visit that is not in the list can be a ward of one that is hidden. */
-  function isWithheld({ patient, stored, visit }: Essential): boolean | undefined {
+  function isWithheld({ patient, stored, visit, id, isDiagnosis, isLasting }: Essential): boolean | undefined {
     const hidden = picked.filter((one) => one.patient === patient)
+    // Another visit may list it too, and then it stays visible.
+    if (isDiagnosis && !visit && !isLasting && hidden.some((one) => one.diagnoses.includes(id ?? ''))) return undefined
     const handle = stored?.encounter?.handle
     if (stored) return handle !== undefined && hidden.some((one) => [...one.own, ...one.unclear].some((other) => equal(other, handle)))
     if (!visit || !hidden.length) return false
     return hidden.some((one) => one.id === visit) || (loaded!.visits.some((one) => one.patient === patient && one.id === visit) ? false : undefined)
   }
 
-  $effect(() => pick(picked))
+  const keptAt = (patient: Patient) => kept.flatMap(([one, handles]) => (one.patient === patient ? handles : []))
+
+  $effect(() => pick(picked.map((one) => ({ ...one, kept: keptAt(one.patient) }))))
 </script>
 
 {#each patients.filter((one) => !listable.includes(one)) as one (one.id)}<p class="note warning">{told.unavailable(one.house.name)}</p>{/each}
@@ -74,8 +79,8 @@
   {#if loaded.hasMore || count < loaded.visits.length}<Form action={told.older} tone="plain" work={showOlder} />{/if}
   {#if loaded.hasGaps}<p class="note warning">{told.incomplete}</p>{/if}
   {#if picked.length}
-    <p class="note info">{told.effect} {consentWords.essentials.ofVisits}</p>
-    <Withheld patients={listable} warning={consentWords.essentials.ofVisit} {isWithheld} wallet={opened} sections={[...ESSENTIALS, 'problems']} />
+    <p class="note info">{told.effect}</p>
+    <Withheld patients={listable} warning={consentWords.essentials.ofVisit} {isWithheld} wallet={opened} sections={[...ESSENTIALS, 'problems']} keep={(some) => (kept = some)} />
   {/if}
   {#each listable.filter((patient) => patient.view.status?.merged.length && picked.some((one) => one.patient === patient)) as one (one.id)}
     <p class="note warning">{consentWords.restrict.merged(one.house.name)}</p>

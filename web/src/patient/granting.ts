@@ -14,6 +14,7 @@ import { isOnChain, setUndelivered } from './delivery'
 import { essentialsId } from './essentials'
 import { type Patient } from './patient.svelte'
 import { type Reader } from './readers'
+import { keepVisible } from './reopening'
 import { type Choices, hasRestrictions, signConsents } from './restricting'
 
 export interface Terms extends Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'> {
@@ -49,7 +50,8 @@ export function draftGrant(patient: Patient, reader: Actor, terms: Terms & { fro
   const restrictions = [...own, ...exceptions].map((one, at) => restrict(patient.view.pid, { ...one, madeWith: drawn.consentId }, idAt(at)))
   // The permission has the condition itself, so that it is asked once.
   const permissions = cards.map(({ operation }) => permit(operation, [...setsAside, ...own.map((_, at) => idAt(at))], condition))
-  return { operations: [...restrictions, ...permissions], openings, cards }
+  const visible = keepVisible(patient.view.pid, exceptions, exceptions.map((_, at) => idAt(own.length + at)))
+  return { operations: [...restrictions, ...permissions, ...visible], openings, cards }
 }
 
 /** Give the permission, unless it exists already. Its card is stored first, so that a lost reply cannot lose the card. */

@@ -1,5 +1,6 @@
 /** A patient's visits at one hospital, with the handles that a restriction needs to hide each. */
 
+import { idOf } from '../clinical/entries'
 import { type Json, conceptText, dateText, joinTexts } from '../clinical/fhir'
 import { OLDER_COUNT } from '../clinical/sections'
 import { type Source, type SourceRecord } from '../clinical/source'
@@ -11,8 +12,8 @@ import { type VisitDays } from './consent-names.svelte'
 import { type Patient } from './patient.svelte'
 import { onlineSources } from './sources'
 
-interface Encounter { id: string; start: string; title: string; isWard: boolean; proven?: Bytes }
-export interface PastVisit extends Encounter { patient: Patient; day: string; own: readonly Bytes[]; unclear: readonly Bytes[] }
+interface Encounter { id: string; start: string; title: string; isWard: boolean; proven?: Bytes; diagnoses: string[] }
+export interface PastVisit extends Encounter { patient: Patient; day: string; own: readonly Bytes[]; unclear: readonly Bytes[]; kept?: readonly Bytes[] }
 
 export const daysOf = (visits: readonly PastVisit[]): VisitDays =>
   Object.fromEntries([...visits.flatMap((one) => one.unclear.map((handle) => [hex(handle), ''])), ...visits.flatMap((one) => one.own.map((handle) => [hex(handle), one.day]))])
@@ -24,7 +25,9 @@ function encounterIn({ mediaType, data, stored }: SourceRecord): Encounter[] {
   const stay = (stored as ShelvedRecord | undefined)?.encounter
   const id = stored ? stay?.id : !resource.partOf && resource.id
   const title = joinTexts([conceptText(resource.type), conceptText(resource.reasonCode)])
-  return id ? [{ id, start: String(resource.period?.start ?? ''), title, isWard: Boolean(resource.partOf), proven: stay?.handle }] : []
+  const reasons: Json[] = [[resource.diagnosis].flat().map((one: Json) => one?.condition), resource.reasonReference].flat()
+  const diagnoses = reasons.filter(Boolean).map((one) => idOf(String(one.reference)))
+  return id ? [{ id, start: String(resource.period?.start ?? ''), title, isWard: Boolean(resource.partOf), proven: stay?.handle, diagnoses }] : []
 }
 
 export class VisitList {

@@ -120,6 +120,12 @@ export const encodeNameEssentials = (fields: {
   pid: Bytes
 }): Value[] => [187, fields.pid]
 
+/** `p2pledger.vault.effects_wire.NameRecords` */
+export const encodeNameRecords = (fields: {
+  pid: Bytes
+  records: ReadonlyArray<string>
+}): Value[] => [473, fields.pid, fields.records]
+
 /** `p2pledger.vault.patient_wire.FetchOwn` */
 export const encodeFetchOwn = (fields: {
   start: Value | null

@@ -172,6 +172,15 @@ export const decodeEssentialsReply = tagged<EssentialsReply>(187, {
   classes: list(bytes16),
 })
 
+/** `p2pledger.vault.effects_wire.RecordHandlesReply` */
+export interface RecordHandlesReply {
+  tag: 473
+  records: Array<Array<Bytes>>
+}
+export const decodeRecordHandlesReply = tagged<RecordHandlesReply>(473, {
+  records: list(list(bytes16)),
+})
+
 /** `p2pledger.health.records.commitments.RecordRef` */
 export interface RecordRef {
   batchId: Bytes
