@@ -1,6 +1,7 @@
 """Send the portal's signed reads to a FHIR gateway (`gateway/api/portal_access.py`), and relay patients' reads."""
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 import trio
@@ -32,6 +33,7 @@ CANNOT_COSIGN = "is too old to take a second signature. Ask for an upgrade, or i
 _SIGNATURE_BYTES = 64
 _RELAYED_MAX = 16
 _TIMEOUT_S = 90.0
+_PROBE_S = 30.0
 _NO_GATEWAY = Fault(503, "transient", "The gateway does not answer.")
 _HEADERS = {"cache-control": "no-store", "access-control-allow-origin": "*"}
 """Other members' portals may read the responses, which are encrypted to the patient who signed the request."""
@@ -61,6 +63,12 @@ class PortalGateway:
             failure = UnknownRequest if status == 400 else Outage
             raise failure(f"the FHIR gateway answered with status {status}: {body[:200].decode(errors='replace')}")
         return body
+
+    async def is_answering(self) -> bool:
+        """Return whether the gateway is there. It refuses this empty request, whereas a proxy without it fails."""
+        with trio.move_on_after(_PROBE_S), suppress(Outage):
+            return (await self.post(PORTAL_PATH, {}, b""))[0] < 500
+        return False
 
     async def post(self, path: str, headers: dict[str, str], data: bytes) -> tuple[int, bytes]:
         """Send a request to a path below the gateway's base, and return the status and body. Raises Unavailable."""

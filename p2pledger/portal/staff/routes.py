@@ -298,7 +298,13 @@ class StaffRoutes:
 
     async def _doctor(self, person: SignedIn, request: Request) -> object:
         self._require_operator(person)
-        return await trio.to_thread.run_sync(self.examine, limiter=self._doctor_limiter)
+        report = await trio.to_thread.run_sync(self.examine, limiter=self._doctor_limiter)
+        # `doctor` does not know a gateway that only this server's --gateway names.
+        if (gateway := self.charts.gateway) is None or await gateway.is_answering():
+            return report
+        silent = {"member": gateway.base, "reason": "the consoles' FHIR gateway does not answer", "remedy": "start it"}
+        findings = report.get("findings")
+        return {**report, "findings": [*(findings if isinstance(findings, list | tuple) else ()), silent]}
 
     async def _devices(self, person: SignedIn, request: Request) -> object:
         self._require_operator(person)

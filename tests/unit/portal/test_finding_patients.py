@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from p2pledger.demo.gateway import served
+from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.serve import public_app
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.routes import staff_routes
@@ -53,6 +53,11 @@ async def test_the_consoles_find_patients_whom_no_gateway_has_seen(tmp_path):
         new = (await desk("9"))["pid"]
         place.behind.put(person("9", id="later"))
         assert (await desk("later"))["pid"] == new is not None
+
+        operator = await consoles.signed_in("root")
+        assert (await operator.post("/staff/doctor")).json() == {}
+        object.__setattr__(gateway, "base", f"http://127.0.0.1:{await free_port()}")
+        assert "does not answer" in (await operator.post("/staff/doctor")).json()["findings"][0]["reason"]
 
         object.__setattr__(gateway, "base", place.url)  # This one refuses the consoles.
         assert (await desk("8"))["pid"] == roth["pid"]
