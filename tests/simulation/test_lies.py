@@ -43,6 +43,12 @@ def test_no_lie_breaks_an_invariant(n, seed):
 
 
 @pytest.mark.slow
+def test_a_proposal_is_checked_against_its_own_ancestors():
+    """Node 3 lags on an abandoned branch, and approves a batch that only the committed branch has ordered."""
+    assert run_plan(Kind().plans(8)[1]).reached["lie of Fabricator"]
+
+
+@pytest.mark.slow
 def test_both_layers_notice_an_unverified_lock_in_a_new_view():
     switches = Switches(frozenset([LOCK]))
     with instrumented(switches) as checks:

@@ -36,12 +36,17 @@ class Proposals:
         self.has_contracts = False
         """Whether the chain runs the health application, whose calls have a price in steps."""
         self._approved: dict[bytes, tuple[int, Header, Header]] = {}
+        self._parents: dict[bytes, bytes] = {}
+        self._numbers: dict[bytes, set[object]] = {}
+        """The origins and sequence numbers of each approved block's batches."""
 
     def check(self, approval: Approval) -> None:
         """Check everything but the roots, which may not be known yet."""
         header, parent = read_header(approval.header), read_header(approval.parent)
         require_none(approval.node, _named(header), self._header_flaws(header, parent, approval.wall_ms))
         if header.hash not in self._approved:
+            self._parents |= {header.hash: header.parent, parent.hash: parent.parent}
+            self._numbers[header.hash] = {unpack(one)[:2] for one in approval.batches}
             require_none(approval.node, _named(header), self._content_flaws(header, parent, approval.batches))
             self._approved[header.hash] = approval.node, header, parent
 
@@ -77,7 +82,10 @@ class Proposals:
         if self.has_contracts and header.rules > 2 and len(batches) > 1 and _steps(calls) > BLOCK_STEPS_MAX:
             yield "its calls take too many steps"
         numbers, ordered_at = {body[:2] for body in bodies}, self._outcomes.batch_heights
-        if len(numbers) < len(bodies) or any(ordered_at.get(one, header.height) < header.height for one in numbers):
+        branch = self._uncommitted_ancestors(header)
+        first = header.height - len(branch)
+        is_in_branch = any(not numbers.isdisjoint(self._numbers.get(one, ())) for one in branch)
+        if len(numbers) < len(bodies) or is_in_branch or any(ordered_at.get(one, first) < first for one in numbers):
             yield "it repeats the sequence number of a batch"
         if merkle_root([*map(leaf, ids)]) != header.transaction_root:
             yield "its transaction root is wrong"
@@ -85,6 +93,16 @@ class Proposals:
         is_settled = not parent.batches or parent.height % interval == 0 or parent.unsettled >= CHECKPOINT_TRANSACTIONS
         if header.unsettled != len(ids) + (0 if is_settled else parent.unsettled):
             yield "it miscounts the transactions since the last checkpoint"
+
+    def _uncommitted_ancestors(self, header: Header) -> list[bytes]:
+        """Return the known ancestors that the chain lacks. A node that is behind may be on an abandoned branch."""
+        committed = {one.hash for one in self._chain.headers if one is not None}
+        branch: list[bytes] = []
+        ancestor: bytes | None = header.parent
+        while ancestor is not None and ancestor not in committed:
+            branch.append(ancestor)
+            ancestor = self._parents.get(ancestor)
+        return branch
 
     def _root_flaws(self, header: Header, parent: Header, effects: list[bytes]) -> Iterator[str]:
         low, high = parent.executed_height, header.executed_height
