@@ -45,7 +45,7 @@ def test_no_lie_breaks_an_invariant(n, seed):
 @pytest.mark.slow
 def test_a_proposal_is_checked_against_its_own_ancestors():
     """Node 3 lags on an abandoned branch, and approves a batch that only the committed branch has ordered."""
-    assert run_plan(Kind().plans(8)[1]).reached["lie of Fabricator"]
+    assert run_plan(Kind().plans(8)[1]).reached["request denied by a restriction"]
 
 
 @pytest.mark.slow
