@@ -272,12 +272,9 @@ def test_care_goes_on_while_the_database_is_down_and_is_logged_afterwards(hospit
                 await until(lambda one=one: one.is_ready() and one.process._upkeep.facts().spooled == 2)
             with pytest.raises(Rejected, match="E_STATE"):
                 await open_summary(hospital, anna, pid, a, b)
-            for change in (
-                lambda: b.sign_in("ben", ben),
-                lambda: b.client.enrol_patients(MRN, [PatientEntry("8")], 0),
-            ):
-                with pytest.raises(Unavailable, match="database is unavailable"):
-                    await change()
+            assert (await b.sign_in("ben", ben)).role == "nurse"  # A first registration waits in the spool.
+            with pytest.raises(Unavailable, match="database is unavailable"):
+                await b.client.enrol_patients(MRN, [PatientEntry("8")], 0)
             await until(
                 lambda: len(log.lines(pid, town.chain.state)) == 4
             )  # The chain is there, and the database not yet.
