@@ -18,7 +18,7 @@ from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 
 _CALLS = {
-    "planning": (Leases, "_plan_requests", 1),
+    "planning": (Leases, "plan_requests", 1),
     "opening": (Decisions, "decide", 1),
     "first-sync": (DetailQueue, "keep", 1),
     "second-sync": (DetailQueue, "keep", 2),
