@@ -16,6 +16,7 @@ from cachetools import LRUCache
 from p2pledger.client.plurals import counted
 from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_commitment
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.batch_index import BatchIndex, IndexSettings
@@ -263,9 +264,9 @@ class Vault:
         return tuple(self._sealed(ref, *batches[ref.batch_id]) for ref in refs)
 
     def _with_proofs(self, batch_id: bytes) -> tuple[Manifest, _Prove]:
-        """Read a manifest. Its Merkle tree is built again only if the stored bytes have changed."""
-        sealed = self.sealed_manifest(batch_id)
-        manifest, digest = self.open_sealed(batch_id, sealed), sha256(sealed)
+        """Read a manifest. Its Merkle tree is built again only if it has changed."""
+        manifest = self.manifest(batch_id)
+        digest = sha256(encode(manifest))
         with self._trees_lock:
             known = self._trees.get(batch_id)
         if known is None or known[0] != digest:
