@@ -121,10 +121,10 @@ _TABLE = (
     (wire.KeepSlip | ReadEmergencyNote, OWN | PARTNER, ANSWERED),
     (KeepEmergencyNote, PATIENT, FAILS),
     # The log
-    (KeepDetails | ListRemainingLines, OWN, FAILS),
+    (KeepDetails, OWN, FAILS),
     (ListDetails, OWN | PATIENT | MERGED, FAILS),
     (ListGaps, OWN | PATIENT | MERGED, FAILS),
-    (wire.AskNode | wire.ListSlips | PatientPrivacyRequest, OWN | PATIENT, FAILS),
+    (wire.AskNode | ListRemainingLines | wire.ListSlips | PatientPrivacyRequest, OWN | PATIENT, FAILS),
 )
 RULES: dict[object, RequestRule] = {
     kind: RequestRule(senders, outage) for kinds, senders, outage in _TABLE for kind in get_args(kinds) or [kinds]
