@@ -27,6 +27,7 @@ from p2pledger.http.federation_wire import (
     Offer,
     OfferedPart,
     OfferNote,
+    ReadChart,
     name_hash,
 )
 from p2pledger.primitives.codec import decode, encode
@@ -62,7 +63,7 @@ class Offers:
     key: bytes
     """Encrypts the notes. All of an organisation's gateways share it."""
 
-    def make(self, ask: AskChart, guest: Guest, results: Sequence[str] | None = None) -> ChartOffer:
+    def make(self, ask: AskChart | ReadChart, guest: Guest, results: Sequence[str] | None = None) -> ChartOffer:
         """Return the offer of the accesses that a guest lacks, for the results with these keys or for any."""
         parts = [_part(one.request, one.consent_id) for one in guest.used]
         for one in guest.needed:
@@ -73,7 +74,7 @@ class Offers:
         offer = Offer(tuple(one.operation for one in guest.needed), bytes(note))
         return ChartOffer(offer, any(one.should_allow for one in guest.needed))
 
-    async def acceptance(self, ask: AskChart) -> Acceptance:
+    async def acceptance(self, ask: AskChart | ReadChart) -> Acceptance:
         """Look up the accesses in a request's note. Raise DENIED if it is not ours, or none of them is allowed."""
         search = ask.search
         if not search.note:
@@ -91,7 +92,7 @@ class Offers:
         results = None if note.listed == _ANY_RESULTS else frozenset(note.listed)
         return Acceptance(allowed, len(allowed) == len(note.offer.parts), results)
 
-    def _decrypt(self, ask: AskChart) -> ChartNote:
+    def _decrypt(self, ask: AskChart | ReadChart) -> ChartNote:
         try:
             note = decode(ChartNote, SecretBox(self.key).decrypt(ask.search.note), REQUEST_BYTES_MAX)
         except (CryptoError, ValueError, InvalidInput) as error:
@@ -124,6 +125,8 @@ def _end_ms(signed: AccessRequest, part: OfferedPart) -> Millis:
     return min(signed.not_after_ms, part.request.not_after_ms)
 
 
-def _hash(ask: AskChart) -> Bytes32:
+def _hash(ask: AskChart | ReadChart) -> Bytes32:
     """Hash the part of a request that is the same before and after the chain has decided."""
+    if isinstance(ask, ReadChart):  # With another extent, the same access would open another page.
+        return Bytes32(sha256(_hash(ask.ask) + encode(ask.extent)))
     return Bytes32(sha256(encode(replace(ask, search=replace(ask.search, note=b"", slips=(), asked_ms=Millis(0))))))

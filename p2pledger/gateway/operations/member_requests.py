@@ -41,7 +41,7 @@ from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failur
 from p2pledger.health.access.leases import LEASE, is_lease
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import TOO_MANY, RequestError
+from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.federation_wire import AskChart, ChartOffer, Extent, ReadChart, listed_name, name_hash
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
@@ -53,6 +53,9 @@ _CUT = "Only the first results of this long search are listed. Narrow the search
 _LASTING = {MERGED_NOT_COVERED: _DUPLICATE} | {one: one for one in (IN_DOUBT, CLOSED_BY_MERGE, SHARED_WITHHELD)}
 """The warnings that report no failure, and their words for a guest."""
 _REMEMBERED_MAX, _REMEMBERED_S = 10_000, 300
+_UNSIGNED_MAX, _UNSIGNED_S = 20, 3_600
+"""The most filtered searches of a chart by a guest who signs no offer. A chart's opening sends fewer at once."""
+_SIGN_FIRST = Fault(429, "throttled", "Too many offers were left unsigned. Search this chart without filters first.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +85,11 @@ class _Read:
     part: Slice
 
     @property
+    def is_filtered(self) -> bool:
+        """Whether the number of results depends on what the records say."""
+        return any(name not in ("_id", "_sort") for name, _ in self.ask.search.parameters)
+
+    @property
     def entry(self) -> LogEntry:
         return LogEntry("read") if _is_for_file(self.ask) else LogEntry("search-type", self.query.trail.request)
 
@@ -103,6 +111,10 @@ class MemberRequests:
         default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
     )
     """For each visit without a lease, the id of an access that the chain has recently logged."""
+    _unsigned: TTLCache[object, int] = field(
+        default_factory=lambda: TTLCache(_REMEMBERED_MAX, _UNSIGNED_S, trio.current_time)
+    )
+    """For each visit that the chain has not logged, the number of its filtered searches."""
 
     async def answer(self, ask: AskChart | ReadChart, requester: Requester) -> ChartOffer | Disclosure:
         """Return the records if the guest has the accesses for them, and otherwise an offer."""
@@ -125,7 +137,7 @@ class MemberRequests:
             return await self._disclose(read, page)
         if is_open:
             await self._log_search(read)
-        return self.offers.make(read.ask, guest, _counted(read, page) if is_open else None)
+        return self.offers.make(read.leased or read.ask, guest, _counted(read, page) if is_open else None)
 
     # Who asks about whom
 
@@ -136,7 +148,7 @@ class MemberRequests:
             raise unsupported("_type")
         extent = Extent(COUNTED_MAX if search.count else None) if leased is None else leased.extent
         part, is_wanted = await self.pages.part(ask, extent)
-        accepted, patient = await self.offers.acceptance(ask), await self._patient(search.pid, search.purpose)
+        accepted, patient = await self.offers.acceptance(message), await self._patient(search.pid, search.purpose)
         # Like a token for one patient, a guest's signature opens neither a duplicate's chart nor anybody else's.
         ends_ms = requester.not_after_ms if leased is None else leased.until_ms
         caller = Bearer("", f"guest {search.reader.hex()}", _ALL_SCOPES, patient, False, None, ends_ms / 1000)
@@ -168,6 +180,7 @@ class MemberRequests:
         """Note a guest's new accesses. Return whether all are usable leases, so that another may be offered."""
         are_leases = accepted.is_whole
         for request in (one.request for one in accepted.allowed):
+            self._unsigned.pop(visit.key, None)
             if not (is_lease(request) and await self.leases.adopt(visit, request)):
                 are_leases = False
                 self._announced.setdefault(visit.key, request.access_id)
@@ -196,11 +209,18 @@ class MemberRequests:
             return None
         trial = replace(read.guest, used=[], needed=[])
         await self._nothing(replace(read.query, guest=trial, trail=read.query.trail.fork()), read.visit, chart)
-        is_filtered = any(name not in ("_id", "_sort") for name, _ in read.ask.search.parameters)
-        is_due = read.visit.key not in self._announced or (trial.requester.is_proxy and is_filtered)
+        is_due = read.visit.key not in self._announced or (trial.requester.is_proxy and read.is_filtered)
         if trial.needed and (is_lease(trial.needed[0].operation) or (is_due and _is_free(chart.rules, trial))):
-            return self.offers.make(read.ask, trial)
+            return self.offers.make(read.leased or read.ask, trial)
+        if is_due and read.is_filtered and read.ask.search.purpose != "BTG":
+            self._count_unsigned(read.visit)
         return None
+
+    def _count_unsigned(self, visit: Visit) -> None:
+        """Limit the searches that precede any access, because enough counts would spell out the records' values."""
+        if (count := self._unsigned.get(visit.key, 0)) >= _UNSIGNED_MAX:
+            raise RequestError(_SIGN_FIRST)
+        self._unsigned[visit.key] = count + 1
 
     async def _log_search(self, read: _Read) -> None:
         """Record a search whose offer tells of its results, since the guest might never sign that offer."""

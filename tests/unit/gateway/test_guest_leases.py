@@ -11,9 +11,11 @@ from msgspec.structs import replace
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.federation import exchange
 from p2pledger.gateway.federation.guest_pages import GuestPages
+from p2pledger.gateway.operations import member_requests
 from p2pledger.gateway.sources.patience import SHORT_WAIT_S, SUSPECT_S, Patience
-from p2pledger.health.access.leases import is_opening
+from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.http import federation_wire as wire
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import decode
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway import test_long_charts
@@ -21,6 +23,8 @@ from tests.unit.gateway.place import DEFAULT_LEASES, HOUR_MS, observation, place
 from tests.unit.gateway.test_federation import signed_in
 from tests.unit.gateway.test_leases import closed, until_copied
 from tests.unit.gateway.test_merged_chart import NEWEST_FIRST, SEARCH, all_pages, fill, following
+from tests.unit.gateway.test_unnamed_leases import hide
+from tests.unit.gateway.test_vault_search import spy
 from tests.unit.gateway.two_hospitals import lakeside, matches, warnings
 
 pytestmark = pytest.mark.slow
@@ -155,14 +159,18 @@ async def test_a_hit_looks_like_a_miss_until_the_chain_has_logged_the_reader(cit
     assert not city.log("17") and not any("Observation" in one for one in city.behind.asked)
 
 
-async def test_the_only_use_of_a_consent_goes_to_the_records_and_an_unsigned_offer_is_recorded(city, lake):
+def counted_consent(city, lake, uses):
     her, now_ms = city.people["17"], city.chain.now_ms
     terms = lake.home.card.organisation, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS
     grant, _ = grant_consent(her, *terms, kind="organisation", scope=Scope(labels=()))
-    city.submit(her, replace(grant, actor_commits=(), max_uses=1))
+    city.submit(her, replace(grant, actor_commits=(), max_uses=uses))
+
+
+async def test_the_only_use_of_a_consent_goes_to_the_records_and_an_unsigned_offer_is_recorded(city, lake):
+    counted_consent(city, lake, uses=1)
     await offer(city, lake, wire.READ_PATH, status="amended")
     await city.running.details.send()
-    (detail,) = await city.running.directory.custodian.details(her.did)
+    (detail,) = await city.running.directory.custodian.details(city.people["17"].did)
     assert (detail.search, detail.records) == ("Observation?status=amended", ())
     assert matches(await lake.get(SEARCH)) == NEWEST_FIRST
     assert matches(await lake.get(SEARCH)) == ["2", "1"]
@@ -201,3 +209,44 @@ async def test_a_source_that_has_timed_out_is_waited_for_briefly_until_it_answer
     assert [await waited(one) for one in (99, 99, 1, 5, 99, 5)] == [20, SHORT_WAIT_S, 1, 5, 20, SHORT_WAIT_S]
     await trio.sleep(SUSPECT_S)
     assert await waited(5) == 5
+
+
+async def test_an_access_for_one_page_opens_no_further_page(city, lake, monkeypatch):
+    counted_consent(city, lake, uses=1)
+    asked = spy(monkeypatch, exchange.Exchange, "ask")
+    assert matches(await lake.get(f"at/city/{SEARCH}&_count=1")) == ["1"]
+    assert [one.n_records for one in city.log("17")] == [1]
+    reader, accepted = asked[-1]
+    shown = wire.name_hash(accepted.search.pid, "Observation/1")
+    with pytest.raises(RequestError) as refusal:
+        await reader.ask(replace(accepted, extent=replace(accepted.extent, listed=(shown,))))
+    assert refusal.value.fault is exchange.REMOTE_REFUSED
+
+
+async def test_a_guest_who_signs_nothing_gets_only_a_few_counts(city, lake, monkeypatch):
+    monkeypatch.setattr(member_requests, "_UNSIGNED_MAX", 2)
+    counted_consent(city, lake, uses=5)
+    for status in "amended", "final":
+        await offer(city, lake, wire.READ_PATH, status=status)
+    city.behind.asked.clear()
+    assert "Records of City may be missing" in warnings(await lake.get(f"{SEARCH}&status=amended"))[0]
+    assert not city.log("17") and not any("Observation" in one for one in city.behind.asked)
+    assert matches(await lake.get(SEARCH)) == NEWEST_FIRST
+    for _ in range(3):
+        assert matches(await lake.get(f"{SEARCH}&status=amended")) == ["at-city.2"]
+
+
+async def test_a_guest_gets_one_lease_despite_a_hidden_visit_and_loses_it_with_the_next(city, lake):
+    for number in 1, 2:
+        city.behind.put({"resourceType": "Encounter", "id": f"v{number}", "status": "finished", **HERS})
+        city.behind.put(observation(f"r{number}", "6298-4", encounter={"reference": f"Encounter/v{number}"}, **HERS))
+    city.consent("17", to=lake.home)
+    city.people["ann"] = city.people["17"]
+    for number, left in (1, ["r2"]), (2, []):
+        hide(city, number)
+        await until_copied(city)
+        answer = await lake.get(f"at/city/{SEARCH}&code=6298-4")
+        assert (matches(answer), answer.json()["total"]) == (left, len(left))
+        assert f"v{number}" not in matches(await lake.get("at/city/Encounter?patient=ann"))
+        assert [is_opening(one) for one in city.log("17") if not is_close(one)] == [True] * number
+    assert (await lake.get("at/city/Observation/r2")).status_code == 404

@@ -5,6 +5,7 @@ import pytest
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import Authoriser
+from p2pledger.health.access.leases import is_close
 from p2pledger.health.consent.restrictions import ChartPart
 from p2pledger.records.manifest import encounter_name
 from tests.unit.gateway.place import DEFAULT_LEASES, observation, place_in
@@ -52,3 +53,15 @@ async def test_a_further_hidden_visit_stops_an_answer_that_is_under_way(place, m
     monkeypatch.setattr(*step, hide_first)
     assert (await place.get(SEARCH)).status_code == 403
     assert found(await place.get(SEARCH)) == ["result3"]
+
+
+async def test_a_hidden_author_takes_one_decision_and_ends_the_earlier_lease(place):
+    for name in "roth", "lang":
+        place.behind.put(observation(name, subject=ref("Patient/ann"), performer=[ref(f"Practitioner/{name}")]))
+    assert "roth" in found(await place.get(SEARCH))
+    handles = Handles(place.organisation.custodian, place.people["ann"].did)
+    restrict(place, 2, parts=(ChartPart(authors=(handles.of("author", "Practitioner/roth"),)),))
+    await place.running.directory.copy.catch_up(0)
+    shown = [sorted(found(await place.get(f"{kind}?patient=ann"))) for kind in ("Observation", "Goal", "Encounter")]
+    assert shown == [["lang", "result2", "result3"], [], ["v2", "v3"]]
+    assert sum(not is_close(one) for one in place.log("ann")) == 2
