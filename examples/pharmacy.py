@@ -1,7 +1,7 @@
 """A hospital pharmacy's stock as an application, with a workload that checks both its state and its answers.
 
 Wards move packs of one medicine between them, and dispense them for numbered orders. The second half of this file has
-five faulty variants, which the simulator finds (docs/guides/test-your-contract.md):
+five faulty variants, which the simulator finds (docs/research/simulator.md):
 
     p2pledger sim run --workload examples/pharmacy.py:self_move --seeds 1
 """

@@ -10,7 +10,7 @@ _FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 class Guide:
     def __init__(self, name):
-        text = (Path(__file__).parents[1] / "docs" / "guides" / name).read_text()
+        text = (Path(__file__).parents[1] / "docs" / name).read_text()
         self._text = re.sub(r"\\\n\s+", "", text)
 
     def section(self, heading):

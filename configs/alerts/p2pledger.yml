@@ -1,5 +1,5 @@
 # Prometheus alerting rules for one member's node, vault service and gateways.
-# docs/guides/monitoring.md says what to do about each.
+# docs/operate/monitor.md says what to do about each.
 groups:
   - name: p2pledger
     rules:

@@ -1,7 +1,7 @@
 """A whole application and its workload: members move tokens between eight counters.
 
 The simulator, the benchmark, the chaos runner and real nodes all run this file unchanged
-(docs/guides/application.md).
+(docs/research/own-ledger.md).
 """
 
 from random import Random

@@ -1,4 +1,4 @@
-// Offer three beds, book one, read the ward's row and follow its events. See docs/guides/typescript.md.
+// Offer three beds, book one, read the ward's row and follow its events. See docs/reference/typescript.md.
 import { readFileSync } from 'node:fs'
 import { connect } from 'p2pledger'
 import { abi } from './beds.ts'

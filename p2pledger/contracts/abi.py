@@ -1,6 +1,6 @@
 """Describe a program to clients that cannot check it themselves: its actions, tables, events and reasons, as JSON.
 
-docs/guides/typescript.md has the format, and `web/src/client/abi.ts` reads it. `typescript` adds the types.
+docs/reference/typescript.md has the format, and `web/src/client/abi.ts` reads it. `typescript` adds the types.
 """
 
 from collections.abc import Mapping

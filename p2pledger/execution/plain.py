@@ -3,7 +3,7 @@
     COUNTERS = PlainApplication("counters 1", {Add: add})
 
 The contracts are trusted Python code: they run in the node's process and are not metered. The ledger supplies the rest,
-namely decoding, accounts, and the members' votes on validators and parameters. docs/guides/application.md is the guide.
+namely decoding, accounts, and the members' votes on validators and parameters. See docs/research/own-ledger.md.
 """
 
 from collections.abc import Sequence

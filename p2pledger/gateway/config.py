@@ -131,7 +131,7 @@ class OverlaySection(_Section, frozen=True):
     aws: AwsSection | None = None
     delete: DeleteSection = DeleteSection()
     directory_writes: tuple[str, ...] = ()
-    """The types of [the directory](../guides/gateway-writes.md#the-directory) that staff may create and change, such as
+    """The types of [the directory](fhir-writes.md#the-directory) that staff may create and change, such as
     `Practitioner`. Every token with a write scope for such a type, or for all types, gains this power. Empty: only the
     status of a slot can be changed.
     """
@@ -205,7 +205,7 @@ class LimitsSection(_Section, frozen=True):
     """Requests in progress at one time from a single caller. Further ones wait their turn, for up to `request_s`."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
     """The most records that the gateway takes from the upstream server at once. A longer search of one patient is
-    [read in parts](../guides/gateway-search.md#long-charts), without a total. A longer list across patients is refused.
+    [read in parts](fhir-search.md#long-charts), without a total. A longer list across patients is refused.
     """
     counted_records: Annotated[int, Meta(ge=1, le=100_000)] = 100_000
     """A search of one patient has no total if it finds more visible records of one type than this, or than `records`.
@@ -224,7 +224,7 @@ class LimitsSection(_Section, frozen=True):
     exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024
     """Total size of the stored bulk exports. Each is kept for a day, unless its client deletes it."""
     document_mib: Annotated[int, Meta(ge=16, le=2_048)] = 256
-    """The most [file content](../guides/documents.md#large-files) that one request may write or read. While a request
+    """The most [file content](fhir-documents.md#large-files) that one request may write or read. While a request
     lasts, its files are kept encrypted in the gateway's folder.
     """
     request_s: Seconds = 10.0
@@ -255,7 +255,7 @@ class LeasesSection(_Section, frozen=True):
 
 
 class ExportsSection(_Section, frozen=True):
-    """Where the files of [bulk exports](../guides/gateway-export.md) are kept. They are encrypted."""
+    """Where the files of [bulk exports](fhir-export.md) are kept. They are encrypted."""
 
     store: str = ""
     """s3://BUCKET/PREFIX, with a prefix of its own, or a folder. Empty: `exports/` in the gateway's folder. With

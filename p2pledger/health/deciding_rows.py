@@ -1,4 +1,4 @@
-"""Which state rows decide accesses, and which of them one member's services may copy (docs/guides/outages.md)."""
+"""Which state rows decide accesses, and which of them one member's services may copy (docs/reference/outages.md)."""
 
 import re
 from collections.abc import Iterable, Mapping

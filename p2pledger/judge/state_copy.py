@@ -1,4 +1,4 @@
-"""Keep a service's copy of the deciding rows up to date, and say when it may be used (docs/guides/outages.md).
+"""Keep a service's copy of the deciding rows up to date, and say when it may be used (docs/reference/outages.md).
 
 A copy is used only while nothing suggests that it lacks a change: it is full, its feed has had no gap, nobody whom we
 trust has got further, and the service has not slept through blocks. Otherwise the service asks a node, or fails.

@@ -9,7 +9,7 @@
 then heals the world (stops all faults) and checks that the chain makes progress. `Faults` and `adversaries.BY_NAME`
 list what can go wrong at random, and `p2pledger.sim.script` places faults at chosen moments. A run that fails raises a
 `Failure`, which `p2pledger.sim.shrink` makes smaller. For tests, there are `p2pledger.sim.strategies` (Hypothesis) and
-`p2pledger.sim.pytest_plugin`. docs/guides/test-your-contract.md is the guide.
+`p2pledger.sim.pytest_plugin`. docs/research/simulator.md is the guide.
 """
 
 from importlib import import_module

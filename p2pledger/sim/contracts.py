@@ -2,7 +2,7 @@
 
 A run fails if a call ends with a fault, such as a division by zero, if an action is called but never succeeds, or if
 no call is made at all. It also fails for everything that fails any other workload.
-docs/guides/test-your-contract.md is the guide.
+docs/research/simulator.md is the guide.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -5,7 +5,7 @@ A line is either one sample or a FHIR R4 Observation. A CSV export uses the same
     {"device": "bed-12", "code": "8867-4", "unit": "/min", "time": "2026-12-23T08:00:00Z", "value": 72, "sequence": 5}
 
 Everything in the input is kept, or the input is refused. Errors give the place and the reason, and never a value.
-docs/guides/vitals.md describes the formats.
+docs/applications/vitals.md describes the formats.
 """
 
 import re

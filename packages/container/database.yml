@@ -1,4 +1,4 @@
-# Adds a PostgreSQL server to member.yml, for the state of all services. docs/guides/containers.md explains how.
+# Adds a PostgreSQL server to member.yml, for the state of all services. docs/operate/containers.md explains how.
 #
 # Beside this file, it needs the database passwords in `custodian.password` and `gateway.password`.
 

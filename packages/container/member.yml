@@ -1,4 +1,4 @@
-# One member's node, vault service, FHIR gateway and portal. docs/guides/containers.md explains how to set it up.
+# One member's node, vault service, FHIR gateway and portal. docs/operate/containers.md explains how to set it up.
 #
 # Beside this file, it needs the consortium's signed `genesis`, and the gateway's certificate and key in `tls.pem`.
 # The home's config.toml describes the hospital. database.yml adds a PostgreSQL server.

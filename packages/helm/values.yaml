@@ -1,4 +1,4 @@
-# docs/guides/containers.md explains how to install this chart.
+# docs/operate/containers.md explains how to install this chart.
 image: p2pledger          # as built from packages/container/Containerfile and pushed to your registry
 imagePullSecrets: []      # names of Secrets
 founded: false            # while false, the pod idles so that you can create the node's home in it; then set it to true

@@ -7,7 +7,7 @@ import pytest
 from tests.applications.site import BEDS, ROOT
 from tests.node.test_tutorial import DEADLINE_S, follow
 
-GUIDE = ROOT / "docs" / "guides" / "first-application.md"
+GUIDE = ROOT / "docs" / "develop/first-application.md"
 FILE = re.compile(r"^```python\n(# (\S+)\n.*?)^```$", re.MULTILINE | re.DOTALL)
 
 

@@ -102,7 +102,7 @@ def check(site, project, environ):
 
 
 def test_the_example_is_the_guides_and_prints_what_the_other_languages_do(site, project, environ):
-    (shown,) = re.findall(r"```ts\n(.*?)```", (ROOT / "docs/guides/typescript.md").read_text(), re.DOTALL)
+    (shown,) = re.findall(r"```ts\n(.*?)```", (ROOT / "docs/reference/typescript.md").read_text(), re.DOTALL)
     assert (EXAMPLES / "with_typescript.ts").read_text().endswith(shown)
     assert node("with_typescript.ts", site.new_ward(), cwd=project, environ=environ) == OUTPUT
 

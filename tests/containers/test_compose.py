@@ -136,7 +136,7 @@ def test_one_file_starts_a_whole_member_and_the_other_moves_it_to_a_database(
     with pod_of(containers) as pod, ExitStack() as stack:
         pod.start_systems(stack)
         with pod.running("database"):
-            for words in re.findall(r"run --rm node (.*)", Guide("containers.md").section("Add the database")):
+            for words in re.findall(r"run --rm node (.*)", Guide("operate/containers.md").section("Add the database")):
                 pod.run("node", ["p2pledger", *words.split()])
         with pod.running("database"):  # Its second start must keep the data.
             pod.run("store-upgrade")

@@ -153,7 +153,7 @@ class Cluster:
         """Run its commands in the node's container, and keep as Secrets what it pipes to kubectl."""
         pattern = r"^ *kubectl exec city-0 -- ([^|\n]+)(?:\| kubectl create secret generic (\S+) --from-file=(\S+)=)?"
         for command, secret, key in re.findall(
-            pattern, Guide("containers.md").section("Run two replicas"), re.MULTILINE
+            pattern, Guide("operate/containers.md").section("Run two replicas"), re.MULTILINE
         ):
             output = node.run("node", shlex.split(command))
             if secret:

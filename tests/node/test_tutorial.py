@@ -108,7 +108,7 @@ def test_the_tutorial_prints_what_it_shows(tmp_path):
 @pytest.mark.timeout(DEADLINE_S + 60)
 def test_the_contracts_guide_prints_what_it_shows(tmp_path):
     """Four real nodes take a contract from its file to retirement, and adopt an upgrade by themselves."""
-    follow(ROOT / "docs" / "guides" / "contracts.md", tmp_path)
+    follow(ROOT / "docs" / "develop/contracts.md", tmp_path)
 
 
 @pytest.mark.process
@@ -116,7 +116,7 @@ def test_the_contracts_guide_prints_what_it_shows(tmp_path):
 @pytest.mark.timeout(DEADLINE_S + 60)
 def test_the_policies_guide_prints_what_it_shows(tmp_path):
     """Four real nodes adopt the three example policies, which then allow and deny."""
-    follow(ROOT / "docs" / "guides" / "policies.md", tmp_path)
+    follow(ROOT / "docs" / "develop/policies.md", tmp_path)
 
 
 def follow(path: Path, tmp_path: Path) -> None:

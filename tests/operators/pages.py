@@ -6,7 +6,8 @@ from functools import partial
 
 from tests.guide import Guide
 
-FOUNDING, SET_UP, BACKUP, MOVING = "found-a-consortium.md", "set-up-a-member.md", "backup.md", "replace-a-machine.md"
+FOUNDING, SET_UP = "operate/found-a-consortium.md", "operate/set-up.md"
+BACKUP, MOVING = "operate/back-up.md", "operate/replace-a-machine.md"
 WHOLE_PAGES = (FOUNDING, SET_UP, BACKUP, MOVING)
 """Every code block of these pages must be used."""
 

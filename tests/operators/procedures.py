@@ -7,7 +7,7 @@ from tests.operators.pages import BACKUP, FOUNDING, MOVING, SET_UP, follows
 from tests.orders.processes import until
 
 
-@follows("install.md", "Prepare your shell")
+@follows("operate/install.md", "Prepare your shell")
 def prepare_shell(operator, *, preparation):
     operator.paste(preparation)
 

@@ -12,7 +12,7 @@ from tests.privacy.oracle.state import Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Fail, Wait
 
 pytestmark = pytest.mark.slow
-_PAGE = (Path(__file__).parents[2] / "docs/guides/outages.md").read_text(encoding="utf-8")
+_PAGE = (Path(__file__).parents[2] / "docs/reference/outages.md").read_text(encoding="utf-8")
 _HEAD, *_ROWS = ([cell.strip() for cell in line.split("|")[1:-1]] for line in _PAGE.splitlines() if line[:2] == "| ")
 FAILURES = {
     "your node, with other nodes named": [Fail("node")],

@@ -10,7 +10,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 GUIDE, PLANTED_BUGS, DEPLOYED = re.split(
-    r"## Five planted bugs|## Deployed contracts and policies", (ROOT / "docs/guides/test-your-contract.md").read_text()
+    r"## Five planted bugs|## Deployed contracts and policies", (ROOT / "docs/research/simulator.md").read_text()
 )
 BLOCK = re.compile(r"(?:Save this as\s`([\w.]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 

@@ -51,7 +51,7 @@ def test_links_come_up_whatever_a_reasonable_clock_says(year: int) -> None:
 
 @pytest.mark.parametrize("year", [1970, 2019, 2121])
 def test_a_clock_outside_the_century_is_refused_by_tls(year: int) -> None:
-    """A machine whose clock stands at its birth must be set first; docs/guides/install.md says so."""
+    """A machine whose clock stands at its birth must be set first; docs/operate/install.md says so."""
     status, words = handshake_at(f"{year}-06-01 00:00:00")
     assert status != 0
     assert "CERTIFICATE_VERIFY_FAILED" in words

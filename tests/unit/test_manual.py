@@ -128,7 +128,61 @@ def test_the_contents_list_every_page():
     """A page that is missing there is in no menu of the site either."""
     contents = ROOT / "docs" / "README.md"
     listed = {(contents.parent / path).resolve() for path, _ in LINK.findall(contents.read_text())}
-    assert {page.resolve() for page in contents.parent.rglob("*.md")} - listed == {contents.resolve()}
+    pages = {page.resolve() for page in contents.parent.rglob("*.md") if page.parent != REDIRECTS}
+    assert pages - listed == {contents.resolve()}
+
+
+REDIRECTS = ROOT / "docs" / "guides"
+RELEASED_LINKS = [
+    "consents.md",
+    "decisions.md",
+    "guides/access-log.md",
+    "guides/adt.md",
+    "guides/application.md",
+    "guides/backup.md",
+    "guides/containers.md",
+    "guides/documents.md#large-files",
+    "guides/gateway-export.md",
+    "guides/gateway-writes.md#the-directory",
+    "guides/gateway.md",
+    "guides/install.md",
+    "guides/monitoring.md",
+    "guides/policies.md",
+    "guides/portal.md",
+    "guides/scim.md",
+    "guides/standby.md",
+    "guides/test-your-contract.md",
+    "guides/typescript.md",
+    "guides/upgrade.md",
+    "guides/upstream-servers.md",
+    "guides/upstream-servers.md#profiles",
+    "guides/vault.md",
+    "guides/vitals.md",
+    "leases.md",
+    "protocol.md",
+    "records.md",
+    "reference/codes.md",
+    "reference/formats.md",
+    "reference/gateway-settings.md",
+    "reference/http-api.md",
+    "threats.md",
+    "tutorial.md",
+]
+"""What the code, alerting rules and systemd units of release 0.4.0 point to."""
+
+
+@pytest.mark.parametrize("link", RELEASED_LINKS)
+def test_a_released_link_leads_somewhere(link):
+    path, _, anchor = link.partition("#")
+    page = ROOT / "docs" / path
+    assert page.exists()
+    assert not anchor or anchor in anchors(page)
+    assert page.parent != REDIRECTS or LINK.search(page.read_text())
+
+
+def test_no_page_links_to_a_redirect():
+    targets = {(page.parent / path).resolve() for page in PAGES for path, _ in LINK.findall(page.read_text())}
+    assert {target.name for target in targets if target.parent == REDIRECTS.resolve()} == set()
 
 
 SIBLINGS = [

@@ -61,7 +61,7 @@ def test_each_release_after_the_first_has_a_page_that_an_upgrading_operator_find
     assert first == "0.1.0"
     for version in later:
         assert "\n## Upgrade steps\n" in (ROOT / "docs" / "releases" / f"{version}.md").read_text()
-        for page in ("CHANGELOG.md", "docs/guides/upgrade.md"):
+        for page in ("CHANGELOG.md", "docs/operate/upgrade.md"):
             assert f"releases/{version}.md" in (ROOT / page).read_text(), page
 
 

@@ -1,4 +1,4 @@
-"""The requests that one lab value costs the upstream server. docs/guides/upstream-servers.md quotes these counts."""
+"""The requests that one lab value costs the upstream server. docs/reference/upstream-servers.md quotes these counts."""
 
 from datetime import date, timedelta
 

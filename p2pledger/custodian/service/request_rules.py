@@ -1,6 +1,6 @@
 """The one table of who may send each request to the custodian service, and whether it is answered in an outage.
 
-A request without a row is refused. What each task needs of the nodes is in docs/guides/outages.md.
+A request without a row is refused. What each task needs of the nodes is in docs/reference/outages.md.
 """
 
 from enum import Enum, Flag, auto

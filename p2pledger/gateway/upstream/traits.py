@@ -2,7 +2,7 @@
 
 A failure hides the records that depend on it. A trait must not, or those records would be hidden for ever, so the
 gateway works around it. The traits come from a product's profile and the settings in `[overlay.server]`.
-`upstream_probe.py` finds them out, and docs/guides/upstream-servers.md explains each profile.
+`upstream_probe.py` finds them out, and docs/reference/upstream-servers.md explains each profile.
 """
 
 from collections.abc import Mapping
@@ -87,7 +87,7 @@ class ServerSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     """The lasting traits of the upstream server. `gateway check` probes the server and proposes these settings."""
 
     profile: Profile = "generic"
-    """The product, whose [profile](../guides/upstream-servers.md#profiles) gives the defaults of the other settings.
+    """The product, whose [profile](upstream-servers.md#profiles) gives the defaults of the other settings.
     With `[overlay.google]` or `[overlay.aws]`, `generic` stands for `google` or `healthlake`.
     """
     standing_notices: tuple[_Code, ...] | None = None

@@ -1,1 +1,1 @@
-"""Policies and templates in access decisions (docs/guides/policies.md). `health/deployed` puts them on the chain."""
+"""Policies and templates in access decisions (docs/develop/policies.md). `health/deployed` puts them on the chain."""

@@ -4,8 +4,8 @@
 
 The conditions are those of the deciding permission, and of the restrictions that cover the request.
 
-Policies run only after the consents have said yes, so they cannot widen anything. docs/guides/policies.md has the rules
-around this. The results are right for every protocol version, because nothing is deployed before version 3.
+Policies run only after the consents have said yes, so they cannot widen anything. docs/develop/policies.md has
+the details. The results are right for every protocol version, because nothing is deployed before version 3.
 """
 
 from collections.abc import Collection, Iterable

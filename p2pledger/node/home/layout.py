@@ -81,7 +81,7 @@ class Layout:
 
     @property
     def shares(self) -> Path:
-        """Seeds and shares of threshold keys. Never back them up (docs/guides/backup.md)."""
+        """Seeds and shares of threshold keys. Never back them up (docs/operate/back-up.md)."""
         return self.root / "shares"
 
     @property

@@ -1,4 +1,4 @@
-"""Check that whatever a gateway answers during an outage reaches the patient's log (I19; docs/guides/access-log.md).
+"""Check that whatever a gateway answers during an outage reaches the patient's log (I19; docs/reference/access-log.md).
 
 An access and its late reports have different ids, which share their last eight bytes.
 """

@@ -26,7 +26,7 @@ from tests.hospital.two_machines.patients import MEMBER, Patient, chart_of, regi
 from tests.orders.processes import Daemon, succeed, until
 from tests.postgres import PostgresServer
 
-GUIDE = Guide("high-availability.md")
+GUIDE = Guide("operate/two-machines.md")
 HOME, GATEWAY = Path("/var/lib/p2pledger"), Path("/var/lib/p2pledger-gateway")
 UPSTREAM = "http://upstream.city.example:8080/fhir"
 PATIENTS = ("ann", "bob", "cleo", "dan", "eve")

@@ -15,7 +15,7 @@ Property = Literal["nothing forbidden", "no difference", "nothing missing", "log
 TRUST_S = 1.0
 """How long a gateway with leases, or in an outage, may go on after a change on the chain."""
 SHARED_S = 1.0
-"""How long such a gateway may reuse a reader's label lookups (docs/guides/gateway-privacy.md)."""
+"""How long such a gateway may reuse a reader's label lookups (docs/reference/disclosure.md)."""
 _NEVER_SHARES = queries.Read | queries.History | queries.Export | queries.Create | queries.Update | queries.Message
 STAFF_S = 2.1
 """How long it may go on after a change in the staff list, while the vault service is up."""

@@ -1,4 +1,4 @@
-"""What an outage may change: nothing, apart from what the table in docs/guides/outages.md lists."""
+"""What an outage may change: nothing, apart from what the table in docs/reference/outages.md lists."""
 
 from dataclasses import replace
 from functools import partial

@@ -1,4 +1,4 @@
-"""The examples of gateway-feeds.md: a declared source writes without reading, and nobody makes an open copy."""
+"""A declared source writes without reading, and nobody makes an open copy (docs/develop/gateway-feeds.md)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Policies and conditions only narrow what consents allow (docs/guides/policies.md)."""
+"""Policies and conditions only narrow what consents allow (docs/develop/policies.md)."""
 
 from typing import Any
 

@@ -66,7 +66,7 @@ def test_the_manual_says_of_everything_in_a_home_whether_to_back_it_up():
 
 def test_every_alert_has_its_first_steps_in_the_manual():
     """Who is paged finds what to do under the same name."""
-    guide = (CONFIGS.parent / "docs" / "guides" / "monitoring.md").read_text()
+    guide = (CONFIGS.parent / "docs" / "operate/monitor.md").read_text()
     named = {name for row in re.findall(r"^\| ([A-Z][\w, ]+) \|", guide, re.MULTILINE) for name in row.split(", ")}
     alerts = re.findall(r"alert: P2PLedger(\w+)", (CONFIGS / "alerts" / "p2pledger.yml").read_text())
     assert set(alerts) - named == set()
