@@ -31,7 +31,7 @@ defaults
 @asynccontextmanager
 async def balancer(folder: Path, port: int, hospital: Hospital) -> AsyncIterator[None]:
     """HAProxy at this port, once it has found the gateways."""
-    (text,) = Guide("operate/two-machines.md").blocks("Run several gateways", "haproxy")
+    (text,) = Guide("reference/processes.md").blocks("Run several gateways", "haproxy")
     places = {"bind .*": f"bind 127.0.0.1:{port}"}
     for name, gateway in zip(("one", "two"), hospital.gateways, strict=True):
         places[f"server {name} .*"] = f"server {name} 127.0.0.1:{gateway.port} check"

@@ -21,7 +21,7 @@ def spared(cluster: Cluster, name: str) -> Iterator[subprocess.Popen[bytes]]:
     """Take the key out of a stopped member's home, give the member a `SPARE`, and run their signer meanwhile."""
     first = cluster.member(name)
     signing, second = first.home.with_name("signer"), first.home.with_name("spare")
-    its_own = shutil.ignore_patterns("data", "sign_floor*", "shares")  # as in docs/operate/standby.md
+    its_own = shutil.ignore_patterns("data", "sign_floor*", "shares")  # as in docs/operate/two-machines.md
     shutil.copytree(first.home, signing, ignore=its_own)
     first.layout.key("consensus").unlink()
     shutil.copytree(first.home, second, ignore=its_own)

@@ -6,9 +6,8 @@ from functools import partial
 
 from tests.guide import Guide
 
-FOUNDING, SET_UP = "operate/found-a-consortium.md", "operate/set-up.md"
-BACKUP, MOVING = "operate/back-up.md", "operate/replace-a-machine.md"
-WHOLE_PAGES = (FOUNDING, SET_UP, BACKUP, MOVING)
+SET_UP, BACKUP = "operate/set-up.md", "operate/back-up.md"
+WHOLE_PAGES = (SET_UP, BACKUP)
 """Every code block of these pages must be used."""
 
 FOLLOWED: dict[tuple[str, str], list[str]] = {}

@@ -3,7 +3,7 @@
 import re
 
 from tests.operators.members import HOME
-from tests.operators.pages import BACKUP, FOUNDING, MOVING, SET_UP, follows
+from tests.operators.pages import BACKUP, SET_UP, follows
 from tests.orders.processes import until
 
 
@@ -15,7 +15,7 @@ def prepare_shell(operator, *, preparation):
 # Found a consortium
 
 
-@follows(FOUNDING, "Each member creates its keys")
+@follows(SET_UP, "Each member creates its keys")
 def create_keys(assembler, others, *, create):
     for operator in (assembler, *others):
         operator.paste(create)
@@ -23,13 +23,13 @@ def create_keys(assembler, others, *, create):
         operator.send("*.card", assembler)
 
 
-@follows(FOUNDING, "One member assembles the genesis")
+@follows(SET_UP, "One member assembles the genesis")
 def assemble_genesis(assembler, others, *, assemble):
     assembler.paste(assemble)
     assembler.send("genesis.unsigned", *others)
 
 
-@follows(FOUNDING, "Every member checks and signs it")
+@follows(SET_UP, "Every member checks and signs it")
 def sign_genesis(assembler, others, *, sign, combine):
     shown = {operator.paste(sign) for operator in (assembler, *others)}
     assert len(shown) == 1, "the members would not agree on the telephone"
@@ -39,7 +39,7 @@ def sign_genesis(assembler, others, *, sign, combine):
     assembler.send("genesis.signed", *others)
 
 
-@follows(FOUNDING, "Each member starts its node")
+@follows(SET_UP, "Each member starts its node")
 def start_nodes(operators, *, peers, start, doctor):
     for operator in operators:
         operator.append("config.toml", peers)
@@ -138,7 +138,7 @@ def back_up_vault(operator, lose_vault, *, create, check_and_restore):
 # Move
 
 
-@follows(MOVING, "Move to another machine")
+@follows(BACKUP, "Move to another machine")
 def move(old, new, *, pack, unpack, delete):
     old.paste(pack)
     assert not old.host.services()
@@ -152,7 +152,7 @@ def move(old, new, *, pack, unpack, delete):
     old.paste(delete)
 
 
-@follows(MOVING, "After a change of address")
+@follows(BACKUP, "After a change of address")
 def publish_new_address(operator, *, publish):
     file = operator.host.path(HOME / "config.toml")
     file.write_text(file.read_text().replace("ledger.city.example", "ledger2.city.example"))

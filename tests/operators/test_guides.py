@@ -10,7 +10,7 @@ import pytest
 from tests.guide import Guide
 from tests.operators import first_patient, procedures, systemctl
 from tests.operators.hosts import ROOT
-from tests.operators.pages import FOLLOWED, MOVING, WHOLE_PAGES
+from tests.operators.pages import BACKUP, FOLLOWED, WHOLE_PAGES
 
 __all__ = ["first_patient", "procedures"]  # Their functions register the sections that they follow.
 
@@ -50,7 +50,7 @@ def test_the_vault_service_may_write_wherever_the_manual_puts_backups_and_their_
 
 def test_a_move_disables_every_unit_on_the_old_machine():
     """Otherwise a reboot would start a second copy of the service."""
-    (command,) = re.findall(r"systemctl disable (.*)", Guide(MOVING).section("Move to another machine"))
+    (command,) = re.findall(r"systemctl disable (.*)", Guide(BACKUP).section("Move to another machine"))
     words = subprocess.check_output(["bash", "-c", f"echo {command}"], text=True).split()
     assert {unit for word in words for unit in systemctl.named(word)} == {
         one.name for one in systemctl.UNITS.iterdir() if "[Install]" in one.read_text()

@@ -1,9 +1,8 @@
 """The manual's table of failures and tasks is true."""
 
-from pathlib import Path
-
 import pytest
 
+from tests.guide import Guide
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.queries import Create, Export, Search, Summary
 from tests.privacy.oracle.readers import Caller
@@ -12,8 +11,8 @@ from tests.privacy.oracle.state import Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Fail, Wait
 
 pytestmark = pytest.mark.slow
-_PAGE = (Path(__file__).parents[2] / "docs/reference/outages.md").read_text(encoding="utf-8")
-_HEAD, *_ROWS = ([cell.strip() for cell in line.split("|")[1:-1]] for line in _PAGE.splitlines() if line[:2] == "| ")
+_TEXT = Guide("reference/outages.md").section("Failures and tasks")
+_HEAD, *_ROWS = ([cell.strip() for cell in line.split("|")[1:-1]] for line in _TEXT.splitlines() if line[:2] == "| ")
 FAILURES = {
     "your node, with other nodes named": [Fail("node")],
     "the quorum": [Fail("quorum")],
