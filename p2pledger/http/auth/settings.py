@@ -21,7 +21,7 @@ class TokensSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The claim that limits a token to one patient's chart."""
     subject_claim: str = "sub"
     """The claim that names a person as the staff list does, such as `oid` for Entra ID or `upn` for AD FS. Choose one
-    that users cannot edit. To change it or the issuer later, see [naming](../hospital/naming.md).
+    that users cannot edit. To change it or the issuer later, see [the staff guide](../hospital/staff.md).
     """
     smart_capabilities: tuple[Annotated[str, Meta(pattern="^[!-~]+$")], ...] = ()
     """SMART capabilities that your provider has but does not list in its discovery document, such as

@@ -1,4 +1,4 @@
-"""A declared source writes without reading, and nobody makes an open copy (docs/develop/gateway-feeds.md)."""
+"""A declared source writes without reading, and nobody makes an open copy (docs/reference/fhir-writes.md)."""
 
 import pytest
 
