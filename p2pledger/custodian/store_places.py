@@ -61,6 +61,7 @@ class StorePlace:
     def require_only_store(self) -> None:
         """Like `require_present`, and also if an earlier store in this place may come back. Raises StoreError too."""
         self.require_present()
+        self._require_no_earlier_bucket()
         if (bucket := bucket_of(self.home)) is not None:
             store_ids.note_bucket(bucket, self.home.layout.bucket_ids)
         for folder in self.folders if bucket is None else ():
@@ -71,13 +72,21 @@ class StorePlace:
                 f"that is a volume, mount it. If it is destroyed, delete {register}"
             )
 
+    def _require_no_earlier_bucket(self) -> None:
+        if not self.home.config.vault.store and (register := self.home.layout.bucket_ids).exists():
+            raise Unavailable(
+                "this home has used a bucket, which may still have these records, but vault.store is not set. Set it "
+                f"as for the vault service. If you have left that bucket, destroy it, and delete {register}"
+            )
+
     def prepare_certificate(self) -> str:
-        """Like `require_only_store`, for `erase certify`, but return a warning if the operator removed the folder.
+        """Like `require_only_store`, for a script, but return a warning if the operator removed the folder.
 
         Scripts of earlier releases restore a lost folder and then erase. So a home without `vault.auto_erase` goes on,
         and `doctor` fails until that store is accounted for.
         """
         self.require_present()
+        self._require_no_earlier_bucket()
         try:
             self.require_only_store()
         except Unavailable as error:

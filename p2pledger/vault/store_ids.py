@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 
+from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.storage.files import create_private, put_private, sync_folder
 from p2pledger.vault.bucket import BucketStore
@@ -34,11 +35,15 @@ def note_folder(folder: Path) -> None:
 
 
 def note_bucket(bucket: BucketStore, register: Path) -> None:
-    """Give a bucket an id, and register it. Raises StoreError."""
+    """Give a bucket an id, and register it. Raises StoreError.
+
+    The address counts too, because a copy of a bucket has the same id, and leaves the records in the original.
+    """
     if (found := bucket.read_note(ID_FILE)) is None:
         bucket.create_note(ID_FILE, _new_id())
         found = bucket.read_note(ID_FILE) or b""
-    _add(register, set(found.decode(errors="replace").split()))
+    address = str(bucket).rstrip("/").encode()
+    _add(register, {sha256(one + address)[:16].hex() for one in found.split()})
 
 
 def is_bare_mount_point(folder: Path) -> bool:

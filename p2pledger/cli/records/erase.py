@@ -1,5 +1,6 @@
 """`p2pledger erase`: carry out and certify erasures, and show their progress. See also `erase_request`."""
 
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -249,10 +250,13 @@ def _require_erased(connection: Connection, order: "EraseOrder") -> None:
     from p2pledger.custodian.store_places import StorePlace
 
     home = connection.home()
-    if warning := StorePlace(home, order.custodian).prepare_certificate():
-        say(f"warning: this certificate is also your word for an earlier store: {warning}")
+    (place := StorePlace(home, order.custodian)).require_present()
     is_own = order.custodian == home.card.organisation
     require_still_erased(order, own_store(home) if is_own else copies_of(home, order.custodian))
+    if sys.stdin.isatty():
+        place.require_only_store()
+    elif warning := place.prepare_certificate():
+        say(f"warning: this certificate is also your word for an earlier store: {warning}")
 
 
 @erase.command("recheck")

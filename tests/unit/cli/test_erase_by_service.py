@@ -21,7 +21,7 @@ from p2pledger.custodian.erasure_service import Eraser
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.custodian.service.complaints import Complaints
-from p2pledger.custodian.service.database import custodian_of
+from p2pledger.custodian.service.database import bucket_of, custodian_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.node.config import load_config
 from p2pledger.node.home.home import Home
@@ -30,6 +30,7 @@ from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.bucket_versions import BucketAddress, BucketVersions, VersionsRemain
 from p2pledger.vault.rights_wire import Correction, CorrectionRequest, DisputedRecord
+from p2pledger.vault.store_ids import note_bucket
 from p2pledger.vault.wire import EraseCopies
 from tests.s3 import serving_versions
 from tests.unit.cli.test_erase_after_restore import (
@@ -183,6 +184,26 @@ def test_versions_that_an_earlier_release_left_are_erased_also_in_a_replicated_b
     hospital.run("record", "open", f"{hospital.batch}/1")
 
 
+@pytest.mark.parametrize("target", ["folder", "bucket"])
+def test_a_certificate_waits_for_the_bucket_from_which_the_vault_was_copied(hospital, s3, monkeypatch, target):
+    layout, old = hospital.town.homes[0].layout, f"left-for-a-{target}"
+    goes, _ = move_to(s3, old, hospital, monkeypatch)
+    note_bucket(bucket_of(Home.load(layout.root, {})), layout.bucket_ids)  # As the running service does.
+    if target == "bucket":
+        shutil.rmtree(hospital.folders[0])
+        s3.add_versioned("copy")
+        for one in s3.client.list_objects_v2(Bucket=old)["Contents"]:
+            s3.client.copy_object(Bucket="copy", Key=one["Key"], CopySource=f"{old}/{one['Key']}")
+    store_setting(layout.config, ["vault", "store"], "s3://copy/city" if target == "bucket" else "")
+    hospital.run("erase", "run", erasure := hospital.decide())
+    assert goes in s3.versions(old)
+    hospital.run("erase", "certify", erasure, expect=75)
+    assert "may still have these records" in serve(hospital.town) and missing(hospital) == [NAMES[0]]
+    layout.bucket_ids.unlink()
+    serve(hospital.town)
+    assert missing(hospital) == []
+
+
 @pytest.mark.parametrize("status", ["Enabled", "Disabled"])
 def test_a_target_at_another_service_must_follow_deletions(s3, monkeypatch, status):
     for name, value in s3.credentials.items():
@@ -209,11 +230,12 @@ def test_a_restore_into_a_bare_mount_point_does_not_give_up_the_volume(hospital)
     assert missing(hospital) == []
 
 
-def test_only_an_older_home_certifies_after_its_folder_was_removed_and_then_doctor_fails(hospital):
+def test_only_an_older_homes_script_certifies_after_its_folder_was_removed_and_then_doctor_fails(hospital, monkeypatch):
     hospital.folders[0].rename(hospital.town.file("set aside"))
     hospital.run("vault", "backup", "restore", hospital.backup)
     hospital.run("erase", "run", erasure := hospital.decide())
-    for auto_erase, status in ((True, 75), (False, 0)):
+    for auto_erase, has_terminal, status in ((True, False, 75), (False, True, 75), (False, False, 0)):
+        monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _, answer=has_terminal: answer)
         store_setting(hospital.town.homes[0].layout.config, ["vault", "auto_erase"], auto_erase)
         hospital.run("erase", "certify", erasure, expect=status)
     assert "did not reach" in serve(hospital.town, auto_erase="false")
