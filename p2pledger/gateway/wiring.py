@@ -549,8 +549,9 @@ def _custodians(setup: GatewaySetup, links: FailoverLinks, ours: Demographics) -
                 organisation, setup.failover_replicas[organisation], timeout_s=0.3 * request_s
             )
         is_linked = one.is_foreign or ours.upstream is not None
-        rows = TableLinks.to_vault(ours, one.custodian, one.people, _OTHERS_SHARE * request_s) if is_linked else None
-        yield replace(one, failover=links.failovers.get(address), links=rows)
+        rows = TableLinks.to_vault(ours, one.custodian, one.people, _OTHERS_SHARE * request_s)
+        rows = replace(rows, is_foreign=one.is_foreign)
+        yield replace(one, failover=links.failovers.get(address), links=rows if is_linked else None)
 
 
 async def _fetch_from_provider(http: httpx2.AsyncClient, url: str) -> bytes:

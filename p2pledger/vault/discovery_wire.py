@@ -56,7 +56,10 @@ class ChartFound(Record, frozen=True, tag=255):
 
 
 class ConfirmChart(Record, frozen=True, tag=383):
-    """Like `FindChart` with a pid, but release 0.4.0 refuses it instead of ignoring the birth date."""
+    """Like `FindChart` with a pid, but release 0.4.0 refuses it instead of ignoring the birth date.
+
+    The outcome is `unsupported` if the custodian does not know her birth date.
+    """
 
     question: FindChart
 

@@ -57,6 +57,11 @@ class ChartDiscovery:
             return await self._describe(Bytes16(pid), coverage)
         return ChartFound("none")
 
+    async def confirm(self, reader: AccountKey, request: FindChart) -> ChartFound:
+        """Like `find`, but the outcome is `unsupported` for an open chart that has no birth date to compare."""
+        found = await self.find(reader, request)
+        return found if found.pid is None or await self.identities.birth_date(found.pid) else ChartFound("unsupported")
+
     async def _coverage_if_open(
         self, reader: AccountKey, request: FindChart, pid: Bytes16
     ) -> dict[str, Coverage] | None:

@@ -401,7 +401,7 @@ class CustodianDispatcher:
             case FindChart():
                 return await self._discovery.find(caller.key, request)
             case ConfirmChart():
-                return await self._discovery.find(caller.key, request.question)
+                return await self._discovery.confirm(caller.key, request.question)
             case GetBirthDate():
                 return BirthDate(await self.identities.birth_date(request.pid))
             case KeepEmergencyNote():

@@ -88,11 +88,11 @@ class PatientFinder:
         return PatientFound(Bytes16(pid))
 
     async def _with_pid(self, request: FindPatient) -> list[ExtractedResource]:
-        """Return the patient whom the request names by her pid, so that her birth date is compared."""
+        """Return the patient whom the request names by her pid, if she has a birth date to compare."""
         if not re.fullmatch("[0-9a-f]{32}", pid := dict(request.identifiers).get(BY_PID, "")):
             return []
         item = await _patient(self.upstream, await self.directory.patient(bytes.fromhex(pid)) or NOBODY)
-        return [] if item is None else [item]
+        return [item] if item is not None and _birth_date(item) else []
 
     async def _matches(self, identifiers: Sequence[_Identifier]) -> list[ExtractedResource]:
         """Return the upstream server's patients who have one of these identifiers now."""

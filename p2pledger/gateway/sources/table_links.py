@@ -1,9 +1,9 @@
 """Compare birth dates before another source's chart is merged in by a row of the identifier table.
 
 A wrong row would show another person's records as our patient's. The other source makes the comparison before any
-access, and answers only if its chart is open to the reader. It is asked about a random pid if there is no row, so that
+access, and answers only if its chart is open to the reader. Without a row, we send it a random pid, so that
 a closed chart takes as many requests as none. A source of release 0.4.0 and a failover replica cannot compare, so the
-gateway reads their Patient record instead.
+gateway reads their Patient record instead. A birth date that either side lacks confirms nothing.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -32,7 +32,7 @@ from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.vault.discovery_wire import ChartFound, ConfirmChart, FindChart, SharedIdentity
 
-Outcome = Literal["found", "none", "doubtful", "unsupported"]
+Outcome = Literal["found", "none", "doubtful", "unsupported", "undated"]
 UNCOMPARED = "The birth dates could not be compared. Check that the other source's records are this patient's."
 _REMEMBERED_MAX, _REMEMBERED_S = 10_000, 300
 _TIME_SHARE = 0.15
@@ -50,10 +50,13 @@ class TableLinks:
     compare: Callable[[Requester, Bytes16, str], Awaitable[Outcome]]
     """Asks the source whether its patient with this pid was born on this date."""
     timeout_s: float
+    is_foreign: bool = True
+    """Whether the source is another member's."""
     _birth_dates: ExpiringCache[str, str] = field(default_factory=ExpiringCache)
     _agreed: TTLCache[_Row, bool] = field(
         default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
     )
+    """Whether a row's birth dates agree, or else one is unknown. Dates that differ are not remembered."""
 
     @staticmethod
     def to_gateway(reader: RemoteGatewayReader, timeout_s: float) -> "TableLinks | None":
@@ -70,8 +73,10 @@ class TableLinks:
 
     async def ask_source(self, query: RecordQuery, patient: str) -> bool:
         """Have the source compare birth dates, and return whether that settles it. Raise DOUBTFUL if they differ."""
-        if not query.is_about(patient) or (row := await self._row(patient)) in self._agreed:
+        if not query.is_about(patient):
             return True
+        if (is_agreed := self._agreed.get(row := await self._row(patient))) is not None:
+            return is_agreed or not await self._joins_members(patient)
         directory, pid, born, outcome = self.ours.directory, row[1], None, None
         with trio.move_on_after(_TIME_SHARE * self.timeout_s), suppress(RequestError, P2PLedgerError):
             requester = await requester_of(query, await directory.reader(query.caller), directory, ACCESS_MS)
@@ -79,23 +84,36 @@ class TableLinks:
             outcome = await self.compare(requester, Bytes16(pid or token_bytes(16)), born if pid else "")
         if outcome == "doubtful":
             raise RequestError(DOUBTFUL)
-        if outcome == "found":
-            self._agreed[row] = True
-        return outcome == "found" or pid is None or born == ""
+        if outcome in ("found", "undated"):
+            self._agreed[row] = outcome == "found" and bool(born)
+        if pid is not None and (born == "" or outcome == "undated"):
+            return not await self._joins_members(patient)
+        return outcome == "found" or pid is None
 
     async def compare_record(
         self, query: RecordQuery, patient: str, read: Callable[[], Awaitable[Sequence[ExtractedResource]]]
     ) -> bool:
         """Do the same with the source's Patient records, as far as `read` can get them for this reader."""
+        if (is_agreed := self._agreed.get(row := await self._row(patient))) is not None:
+            return is_agreed
         theirs: Sequence[ExtractedResource] = ()
         with trio.move_on_after(2 * _TIME_SHARE * self.timeout_s), suppress(RequestError, P2PLedgerError):
-            born, theirs = await self._birth_date(patient, query.now_ms), await read()
+            born = await self._birth_date(patient, query.now_ms)
+            theirs = await read() if born else ()
         if not theirs:
             return False
-        if not any(may_be_born_on(one, born) for one in theirs):
+        dated = [one for one in theirs if one.resource.get("birthDate")]
+        if dated and not any(may_be_born_on(one, born) for one in dated):
             raise RequestError(DOUBTFUL)
-        self._agreed[await self._row(patient)] = True
-        return True
+        self._agreed[row] = bool(dated)
+        return bool(dated) or not await self._joins_members(patient)
+
+    async def _joins_members(self, patient: str) -> bool:
+        """Return whether the row adds another member's chart to one of ours. Other rows often have only one date."""
+        if not self.is_foreign or self.ours.upstream is not None:
+            return self.is_foreign
+        directory = self.ours.directory
+        return await directory.pid_at(directory.custodian.organisation, directory.people, patient) is not None
 
     async def _row(self, patient: str) -> _Row:
         return patient, await self.ours.directory.pid_at(self.organisation, self.system, patient)
@@ -121,4 +139,5 @@ async def _at_gateway(reader: RemoteGatewayReader, requester: Requester, pid: By
 async def _at_vault(custodian: CustodianClient, requester: Requester, pid: Bytes16, born: str) -> Outcome:
     keys = requester.keys
     request = FindChart(Bytes16(keys.organisation), requester.purpose, pid, SharedIdentity(birth_date=born))
-    return (await custodian.links.ask(custodian.address, ConfirmChart(request), ChartFound, keys.signing)).outcome
+    found = await custodian.links.ask(custodian.address, ConfirmChart(request), ChartFound, keys.signing)
+    return "undated" if found.outcome == "unsupported" else found.outcome

@@ -49,6 +49,21 @@ async def test_the_gateway_compares_for_a_member_that_cannot(place, monkeypatch)
         assert (matches(answer), warnings(answer)) == (NEWEST_FIRST, [])
 
 
+@pytest.mark.parametrize("side", ["ours", "theirs"])
+async def test_a_missing_birth_date_confirms_nothing(place, side):
+    async with lakeside(place, people="urn:city", identifiers=()) as lake:
+        fill(place, lake)
+        there = place.people["17"]
+        PeopleTable(lake.tables).enter({("urn:city", "ann"): Person(there.organisation, there.did)})
+        server, name = (lake.behind, "ann") if side == "ours" else (place.behind, "17")
+        server.put({"resourceType": "Patient", "id": name})
+        place.consent("17", to=lake.home)
+        for _ in range(2):
+            answer = await lake.get(SEARCH)
+            assert matches(answer) == NEWEST_FIRST
+            assert ["could not be compared" in one for one in warnings(answer)] == [True]
+
+
 class OlderVault:
     def __init__(self, links):
         self.links = links
@@ -64,6 +79,7 @@ class OlderVault:
     [
         (False, "1980", ["ann", "ben"], None),
         (False, "1980-03-02", ["ann"], "has another birth date"),
+        (False, None, ["ann", "ben"], "has not confirmed"),
         (True, "1980-02-03", ["ann", "ben"], None),
         (True, "1980-03-02", ["ann"], "has another birth date"),
         (True, None, ["ann", "ben"], "has not confirmed"),

@@ -333,7 +333,7 @@ async def test_a_guess_never_leaves_the_patient_whom_the_reader_has_turned_to(tm
         assert await statuses(place, "Encounter/2", "Encounter/2") == [409, 409], "Ben's chart lacks this visit"
         assert await statuses(place, "Encounter?patient=ann&_id=1", "Encounter/2") == [200, 200]
         await statuses(place, turn)
-        assert await statuses(place, "Encounter/2") == [200], "she has met it now, and there is no other"
+        assert await statuses(place, "Encounter/2") == [200], "the reader has seen this id, and it is unique"
         add_member(place).failure = "indexes"
         assert await statuses(place, "Encounter/2") == [503], "Ben may have one at the member that cannot tell"
 
