@@ -39,8 +39,7 @@ def _check(home: Home) -> Checkup:
         survey = CodeSurvey(policy.tables, policy.ask)
         sample = [*_sample(home, policy)]
         survey.add([item for _, item in sample])
-        has_own_rules = len(policy.tables) > 1 or policy.program is not None
-        if sample and has_own_rules and _lacks_label(home, policy, sample):
+        if sample and _lacks_label(home, policy, sample):
             health.fail(
                 "its vault has records without a label that its tables give them now, so those are not protected",
                 "run 'p2pledger record relabel --renew'",

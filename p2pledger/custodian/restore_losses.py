@@ -4,7 +4,7 @@
 shows to be missing, so a loss leaves their lists when it has been made good.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -40,12 +40,13 @@ from p2pledger.health.consent.contracts import Consent, load_all
 from p2pledger.health.identity.directory import Identity
 from p2pledger.node.home.home import Home, replace_file
 from p2pledger.node.home.service_stores import service_stores
-from p2pledger.primitives.codec import decode
+from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 from p2pledger.state.view import StateView
 
 _ACCEPT = "'p2pledger member losses --accept'"
-_IMPORTED = "restores followed by an import"
+_IMPORTED = "pids imported after a restore"
+"""The end of the newest restore that an import of each pid has followed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,22 +164,29 @@ def _lost_patients(home: Home, tables: Tables) -> Iterator[Loss]:
         yield Loss(what, PATIENTS.remedy, is_in_use, [one.pid.hex() for one in missing])
 
 
-def note_import(tables: Tables) -> None:
-    """Note that the identifier table has been imported after all restores so far. Blocks, and raises StoreError."""
-    tables.put(_IMPORTED, {name: b"" for one in open_restores(tables) for name in one.row()})
+def note_import(tables: Tables, pids: Iterable[bytes]) -> None:
+    """Note that these patients have been imported after all restores so far. Blocks, and raises StoreError."""
+    if restores := open_restores(tables):
+        tables.put(_IMPORTED, dict.fromkeys(pids, encode(restores[-1].until_ms)))
 
 
 def _undone_imports(
     tables: Tables, restores: Sequence[Restore], identities: Sequence[Identity], state: StateView
 ) -> Iterator[Loss]:
-    """Report that an identifier may have moved between two imported pids, of which the chain has no trace."""
-    if tables.get_many(_IMPORTED, restores[-1].row()):
-        return
+    """Report that an identifier may have moved between two imported pids, of which the chain has no trace.
+
+    The doubt lasts until every such patient was imported again, so a daily import of new patients does not end it.
+    """
+    newest = restores[-1]
+    earlier = (one for one in identities if one.kind == "patient" and one.registered <= newest.until_height)
+    wallets = [one.did for one in earlier if has_wallet(one, state)]
+    repeated = {pid for pid, until in tables.all(_IMPORTED) if until == encode(newest.until_ms)}
     with tables.reading() as rows:
-        wallets = (one.did for one in identities if one.kind == "patient" and has_wallet(one, state))
-        imported = [*islice(filter(IndexRows(rows).has, wallets), 2)]
-    if len(imported) == 2:
-        remedy = f"{IDENTIFIERS.remedy}. If you have imported nothing since the backup, run {_ACCEPT}"
+        index = IndexRows(rows)
+        can_have_moved = len([*islice(filter(index.has, wallets), 2)]) == 2
+        is_in_doubt = can_have_moved and any(index.identifiers(pid) for pid in wallets if pid not in repeated)
+    if is_in_doubt:
+        remedy = f"{IDENTIFIERS.remedy}. If you have done that, or no import was lost, run {_ACCEPT}"
         yield Loss(f"the table may lack {IDENTIFIERS.what}", remedy, is_urgent=True)
 
 

@@ -20,7 +20,8 @@ async def check_vitals(home: Home, _ledger: LedgerClient | None, now_ms: int) ->
     if (folder / OPEN_PORT).exists():
         health.fail(
             "anybody who reaches its port for monitors can add samples to a patient's chart",
-            f"start 'p2pledger vitals serve' with --senders. If it no longer runs, delete {folder / OPEN_PORT}",
+            "start 'p2pledger vitals serve' with only the monitors in --senders. If it no longer runs, delete "
+            f"{folder / OPEN_PORT}",
         )
     before_s = now_ms / 1000 - _UNFILED_DAYS_MAX * 86_400
     if await trio.to_thread.run_sync(_has_unfiled, folder, before_s, abandon_on_cancel=True):

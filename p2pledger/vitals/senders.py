@@ -32,7 +32,7 @@ class AllowedSenders:
 
     def note_port(self, listen: Address, folder: Path) -> bool:
         """Write or delete the file `OPEN_PORT`, and return whether the port is open to anybody."""
-        if self.networks or listen.is_loopback:
+        if listen.is_loopback or (self.networks and all(one.prefixlen for one in self.networks)):
             (folder / OPEN_PORT).unlink(missing_ok=True)
             return False
         put_private(folder / OPEN_PORT, b"")

@@ -42,8 +42,7 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     people = read_people(read_text(table, 256 * 1024 * 1024, OR_WINDOWS_1252), home.card.organisation, members)
     with (tables := open_tables(home, wallet.custodian)).transaction() as rows:
         result = identifier_import.import_identifiers(EnrolmentRows(rows, wallet.custodian), people)
-    if people:  # A failed export restores nothing.
-        note_import(tables)
+    note_import(tables, (person.pid for name, person in people.items() if name not in result.refused))
     say(f"{counted(result.imported, 'identifier was', 'identifiers were')} imported")
     if result.moved:
         say(f"{result.moved} of them had another pid before; see 'p2pledger patient review'")

@@ -55,6 +55,8 @@ def test_an_open_port_for_monitors_and_old_unfiled_samples(home):
     (folder := home.layout.vitals).mkdir()
     AllowedSenders().note_port(port := Address.parse("192.0.2.1:7427"), folder)
     assert "anybody who reaches" in faults(check_vitals, home)
+    AllowedSenders.parse("192.0.2.0/24, 0.0.0.0/0").note_port(port, folder)
+    assert "anybody who reaches" in faults(check_vitals, home)
     AllowedSenders.parse("192.0.2.0/24").note_port(port, folder)
     (folder / "1.minute").touch()
     assert not faults(check_vitals, home, time.time() * 1000 + 6 * DAY_MS)

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from dataclasses import replace
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
 from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.label_checks import check_labels
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.node.home.home import Home
@@ -88,3 +90,11 @@ def test_a_changed_table_is_a_failure_until_the_stored_records_are_protected(hom
     assert is_outdated()
     run("record", "relabel", "--withhold", "--home", home.layout.root)
     assert not is_outdated()
+
+
+async def test_so_is_a_built_in_table_that_an_upgrade_has_changed(home, tmp_path, monkeypatch):
+    (folder := tmp_path / "next release").mkdir()
+    (folder / "table.csv").write_text("http://loinc.org,8302-2,HIV")
+    policy = LabellingPolicy.of_folder(folder)
+    monkeypatch.setattr(LabellingPolicy, "of_folder", lambda _: replace(policy, tables=policy.tables[:1]))
+    assert any("record relabel --renew" in one.remedy for one in (await check_labels(home, None, 0)).findings)
