@@ -16,6 +16,7 @@ from p2pledger.client.time_display import moment
 from p2pledger.client.times import day, years_before
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.vault.details_wire import DetailGap
 
 YEARS_BACK = 6
 ORAL_MS_MAX = 30 * 86_400_000
@@ -155,6 +156,8 @@ class Accounting:
     exempt: tuple[Entry, ...]
     partial_log: PartialLog | None = field(default=None, repr=False)
     """The log with its gaps, if it may have any."""
+    detail_gaps: Sequence[DetailGap] = field(default=(), kw_only=True)
+    """The periods for which the custodian may have lost which records were shown."""
 
     @property
     def has_part2(self) -> bool:
@@ -173,6 +176,8 @@ class ProvenLog:
     rows: Sequence[DescribedLine] = field(repr=False)
     partial_log: PartialLog | None = field(default=None, repr=False)
     """The log with its gaps, if it may have any."""
+    detail_gaps: Sequence[DetailGap] = field(default=(), kw_only=True)
+    """The periods for which the custodian may have lost which records were shown."""
 
 
 def account(
@@ -211,6 +216,7 @@ def account(
         entries=tuple(entry for entry in entries if entry.exemption is None),
         exempt=tuple(entry for entry in entries if entry.exemption is not None),
         partial_log=proven.partial_log,
+        detail_gaps=proven.detail_gaps,
     )
 
 

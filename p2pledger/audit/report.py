@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from p2pledger.audit import document_terms
 from p2pledger.audit.accounting import Accounting, Entry
 from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Exemption
-from p2pledger.audit.gaps import loss_sentences
+from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
 from p2pledger.client.times import day, instant
 from p2pledger.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import InvalidInput
@@ -210,6 +210,9 @@ def _facts(language: Language, accounting: Accounting) -> Iterator[tuple[str, st
     yield names["custodian"], accounting.custodian
     yield names["period"], say("accounting.period", first=day(accounting.from_ms), last=day(accounting.made_ms))
     yield names["made"], instant(accounting.made_ms)
+    lines = (row.line for entry in (*accounting.entries, *accounting.exempt) for row in entry.rows)
+    if periods := lost_detail_sentences(accounting.detail_gaps, lines, language):
+        yield say("accounting.columns.what"), " ".join(periods)
     proven = instant(accounting.proven_ms)
     if lost := _losses(language, accounting):
         yield names["source"], say("accounting.partial", chain=accounting.chain.hex(), when=proven)

@@ -88,7 +88,16 @@ from p2pledger.vault.custodian_wire import (
     TakenReply,
     VersionsReply,
 )
-from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails, ListDetails, ListRemainingLines
+from p2pledger.vault.details_wire import (
+    AccessDetail,
+    DetailGap,
+    DetailsReply,
+    GapsReply,
+    KeepDetails,
+    ListDetails,
+    ListGaps,
+    ListRemainingLines,
+)
 from p2pledger.vault.discovery_wire import BirthDate, GetBirthDate
 from p2pledger.vault.enrolment_wire import (
     ENTRIES_MAX,
@@ -589,6 +598,15 @@ class CustodianClient:
         """Forward a query about one of the organisation's patients (GetLog, GetConsents and so on) to its node."""
         reply = await self.links.ask(self.address, AskNode(encode(question)), NodeReply)
         return decode(_REPLY, reply.reply, limits.CLIENT_REPLY_BYTES_MAX)
+
+    async def detail_gaps(self, pid: bytes) -> tuple[DetailGap, ...]:
+        """Return the periods for which a patient's access details may be lost. Release 0.4.0 names none."""
+        try:
+            return (await self.links.ask(self.address, ListGaps(Bytes16(pid)), GapsReply)).gaps
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            return ()
 
     async def remaining_lines(self, pid: bytes, lines: int, releases: int) -> LogReply | None:
         """Return the page of a log with gaps that follows so many lines and reports, or None if it has none."""

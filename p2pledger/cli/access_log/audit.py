@@ -8,7 +8,7 @@ import click
 
 from p2pledger.cli.access_log.exposures import exposures
 from p2pledger.cli.access_log.gaps import LOST, gap_time_ms, require_whole
-from p2pledger.cli.access_log.gateway_details import details, fetch_details, vault_option
+from p2pledger.cli.access_log.gateway_details import details, fetch_details, fetch_gaps, vault_option
 from p2pledger.cli.access_log.watch import watch
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
@@ -247,7 +247,8 @@ def export(
         return
     asking, patient = connection.about(pid)
     shown = () if kind == "json" else tuple(fetch_details(connection, patient, vault))
-    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"), shown, separator)
+    gaps = () if kind == "json" else fetch_gaps(connection, patient, vault)
+    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"), shown, separator, gaps)
     chain = connection.founding().chain
     if kind == "json":
         data, found = connection.ask(asking, papers.proofs)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.log_gaps import PartialLog
     from p2pledger.records.manifest import Manifest
-    from p2pledger.vault.details_wire import AccessDetail
+    from p2pledger.vault.details_wire import AccessDetail, DetailGap
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +33,8 @@ class PatientLogExport:
     details: "tuple[AccessDetail, ...]" = ()
     """What the custodian's gateways have recorded."""
     separator: str = ","
+    detail_gaps: "tuple[DetailGap, ...]" = ()
+    """The periods for which `details` may be incomplete."""
 
     async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, PartialLog]":
         """Return the access log as a self-contained file with proofs, together with the verified log.
@@ -112,12 +114,13 @@ class PatientLogExport:
         """Render the log in the given format. Raise InvalidInput for an unusable input file."""
         from p2pledger.audit.balp import audit_bundle
         from p2pledger.audit.csv_table import to_csv
-        from p2pledger.audit.gaps import loss_sentences
+        from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
 
+        losses = [*loss_sentences(log, ENGLISH), *lost_detail_sentences(self.detail_gaps, log.lines, ENGLISH)]
         if form == "csv":
-            return to_csv(rows, self.separator, loss_sentences(log, ENGLISH))
+            return to_csv(rows, self.separator, losses)
         if form == "fhir":
-            return audit_bundle(rows, self.connection.founding().chain, self.details, loss_sentences(log, ENGLISH))
+            return audit_bundle(rows, self.connection.founding().chain, self.details, losses)
         return self._accounting(form, log, rows, since_ms, addresses, suspensions, font)
 
     def _accounting(
@@ -137,7 +140,7 @@ class PatientLogExport:
         custodian = rows[0].custodian if rows else self.language.say("accounting.custodian")
         proven = ProvenLog(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows, log)
         found = account(
-            proven,
+            replace(proven, detail_gaps=self.detail_gaps),
             now_ms(),
             from_ms=since_ms,
             addresses=None if addresses is None else _addresses(addresses),

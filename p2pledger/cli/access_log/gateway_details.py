@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.connection import Connection, tables_of, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from p2pledger.audit.leases import CheckedLease
     from p2pledger.health.access.log import LogLine
     from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.vault.details_wire import AccessDetail
+    from p2pledger.vault.details_wire import AccessDetail, DetailGap
 
 vault_option = click.option(
     "--vault", metavar="HOST:PORT=NAME", help="For a patient: the custodian's vault service, which has the details."
@@ -66,11 +66,11 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
 
 def _warn_of_restores(connection: Connection, since_ms: int) -> None:
     from p2pledger.custodian.restore_comparison import is_uncompared, restores_of
-    from p2pledger.custodian.restore_losses import period_of, tables_of
+    from p2pledger.custodian.restore_losses import period_of
     from p2pledger.custodian.service.database import office_location
 
     if office_location(connection.home()).exists():
-        tables = tables_of(connection.home())
+        tables = tables_of(connection)
         if is_uncompared(tables):
             say("warning: this home was restored from a backup, and the details of later requests are lost")
         for one in restores_of(tables):
@@ -79,6 +79,23 @@ def _warn_of_restores(connection: Connection, since_ms: int) -> None:
 
 
 def _warn_of_gaps(connection: Connection, pid: bytes, vault: str, since_ms: int) -> None:
+    for one in (one for one in _ask_for_gaps(connection, pid, vault) if one.until_ms >= since_ms):
+        say(f"warning: the custodian may have lost the details of requests {_period(one.since_ms, one.until_ms)}")
+
+
+def fetch_gaps(connection: Connection, pid: bytes, vault: str | None) -> "tuple[DetailGap, ...]":
+    """Return the periods for which the result of `fetch_details` may be incomplete."""
+    from p2pledger.custodian.service.access_details import AccessDetails
+    from p2pledger.custodian.service.database import office_location
+
+    if vault is not None:
+        return _ask_for_gaps(connection, pid, vault)
+    if connection.wallet_file is not None or not office_location(connection.home()).exists():
+        return ()
+    return AccessDetails(tables_of(connection)).gaps()
+
+
+def _ask_for_gaps(connection: Connection, pid: bytes, vault: str) -> "tuple[DetailGap, ...]":
     import trio
 
     from p2pledger.cli.records.vault import vault_address
@@ -92,12 +109,10 @@ def _warn_of_gaps(connection: Connection, pid: bytes, vault: str, since_ms: int)
             return await opened.ask(ListGaps(pid), GapsReply)
 
     try:
-        gaps = trio.run(ask).gaps
+        return trio.run(ask).gaps
     except (Rejected, Unavailable):
         say("the custodian has not said whether a restore has lost details; earlier releases cannot")
-        return
-    for one in (one for one in gaps if one.until_ms >= since_ms):
-        say(f"warning: the custodian may have lost the details of requests {_period(one.since_ms, one.until_ms)}")
+        return ()
 
 
 def _period(since_ms: int, until_ms: int) -> str:

@@ -15,7 +15,7 @@ from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.balp import audit_events
 from p2pledger.audit.balp_details import detail_event
 from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
-from p2pledger.audit.gaps import loss_sentences
+from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html
 from p2pledger.client.ledger import LedgerClient
@@ -55,13 +55,14 @@ class LedgerRecords:
     async def events(
         self, query: RecordQuery, patient: str, pid: bytes, chart: Chart
     ) -> tuple[list[ExtractedResource], list[str]]:
-        """Return a patient's audit events, newest first, and a sentence for each gap in her log."""
+        """Return a patient's audit events, newest first, and a sentence for each gap in her log or its details."""
         details, log = await self._details(query, pid), await log_with_gaps(self.custodian, self.ledger, pid)
         rows = await self._rows(log, chart, details)
         events = [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain, patient)]
         events += (detail_event(one, patient) for one in reversed(details))
         events.sort(key=lambda event: datetime.fromisoformat(event["recorded"]), reverse=True)
-        return _extracted(events), loss_sentences(log, ENGLISH)
+        periods = lost_detail_sentences(await self.custodian.detail_gaps(pid), log.lines, ENGLISH)
+        return _extracted(events), [*loss_sentences(log, ENGLISH), *periods]
 
     async def _details(self, query: RecordQuery, pid: bytes) -> list[AccessDetail]:
         """Return the patient's access details, including those that this gateway had not yet delivered."""
@@ -75,9 +76,9 @@ class LedgerRecords:
         log = await log_with_gaps(self.custodian, self.ledger, pid)
         organisation, _ = (await self.ledger.organisations())[self.custodian.organisation]
         rows, chain = await self._rows(log, chart, await self._details(query, pid)), self.ledger.founding.chain
-        return to_html(
-            account(ProvenLog(pid, organisation, chain, log.height, log.proven_ms, rows, log), chart.setting.time_ms)
-        )
+        gaps = await self.custodian.detail_gaps(pid)
+        proven = ProvenLog(pid, organisation, chain, log.height, log.proven_ms, rows, log, detail_gaps=gaps)
+        return to_html(account(proven, chart.setting.time_ms))
 
     async def _rows(self, log: VerifiedLog, chart: Chart, details: Sequence[AccessDetail]) -> list[DescribedLine]:
         openings = LogContext.of(chart.cards, slips=map(AccessStatement.load, await self.custodian.slips(log.pid)))

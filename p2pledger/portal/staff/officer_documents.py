@@ -13,7 +13,7 @@ from p2pledger.audit.access_details import by_access
 from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.csv_table import to_csv
 from p2pledger.audit.disclosures import AccessStatement, LogContext, named
-from p2pledger.audit.gaps import loss_sentences
+from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.partial_log import available_log, export_available_log
@@ -64,11 +64,12 @@ class OfficerDocuments:
         rows = await trio.to_thread.run_sync(
             named, log.lines, names, patient.organisation, context, consents, log.released
         )
+        gaps = await trio.to_thread.run_sync(AccessDetails(self.employer.tables).gaps)
         if form == "csv":
-            return await trio.to_thread.run_sync(to_csv, rows, separator, loss_sentences(log, ENGLISH))
-        proven = ProvenLog(
-            log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows, log
-        )
+            losses = [*loss_sentences(log, ENGLISH), *lost_detail_sentences(gaps, log.lines, ENGLISH)]
+            return await trio.to_thread.run_sync(to_csv, rows, separator, losses)
+        custodian, chain = names[patient.organisation], ledger.founding.chain
+        proven = ProvenLog(log.pid, custodian, chain, log.height, log.proven_ms, rows, log, detail_gaps=gaps)
         accounting = await trio.to_thread.run_sync(account, proven, ledger.time.now_ms())
         if form == "html":
             return await trio.to_thread.run_sync(to_html, accounting)

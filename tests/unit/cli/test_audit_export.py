@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from p2pledger.client.time_display import moment
+from p2pledger.custodian.restore_comparison import RESTORES, Restore
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.custodian.service.staff_searches import StaffSearches
 from p2pledger.node.home.home import Home
@@ -70,6 +72,17 @@ def test_the_privacy_officers_see_what_is_read_with_the_organisations_key(town, 
     run("audit", "log", *town.as_person("patient.wallet"))
     _, found = StaffSearches(tables).page("command line", bytes.fromhex(patient), slice(3))
     assert [(one.name, *one.text.split()[-2:]) for one in found[::-1]] == [("operator", *one) for one in commands]
+
+
+@pytest.mark.parametrize("form", ["csv", "fhir", "html"])
+def test_an_export_names_the_lost_periods_since_her_first_access(town, papers, patient, form):
+    home, file, now_ms = Home.load(town.home(), {}), town.file(f"restored.{form}"), town.chain.now_ms
+    restores = Restore(1, 1_000, 2, 2_000).row() | Restore(3, now_ms - 60_000, 4, now_ms).row()
+    (tables := open_tables(home, custodian_of(home))).put(RESTORES, restores)
+    run("audit", "export", file, "--format", form, *town.as_organisation(), "--pid", patient)
+    tables.delete(RESTORES, restores)
+    assert file.read_text().count("may lack records") == 1
+    assert f"shown between {moment(now_ms - 60_000)} and {moment(now_ms)}" in file.read_text()
 
 
 def test_the_custodian_accounts_for_its_patient(town, papers, patient):

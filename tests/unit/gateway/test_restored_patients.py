@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from p2pledger.custodian.restore_comparison import Comparison, identities_of, restores_of
-from p2pledger.custodian.restore_losses import _undone_imports, note_import
+from p2pledger.custodian.restore_losses import _undone_imports
 from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld, missing_patients
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.health import state_keys
@@ -17,6 +17,7 @@ from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.gateway.enrolling import MRN, hospital_in
 from tests.unit.gateway.place import ids
+from tests.unit.gateway.two_hospitals import warnings
 
 pytestmark = pytest.mark.slow
 
@@ -188,18 +189,40 @@ async def test_a_wallet_that_was_never_imported_holds_nothing_up_without_a_resto
     assert (city.compare(), (await city.hospital.pulses("new")).status_code) == ({}, 200)
 
 
-async def test_after_each_restore_a_moved_identifier_is_in_doubt_until_the_next_import(city):
+async def test_after_each_restore_a_moved_identifier_is_in_doubt_until_the_whole_table_is_imported(city, tmp_path):
     def is_in_doubt():
         tables, state = city.place.tables, city.place.chain.state
         identities = [*identities_of(city.place.home.card.organisation, state)]
         return any(one.is_urgent for one in _undone_imports(tables, restores_of(tables), identities, state))
 
+    async def import_table(pids):
+        rows = (f"{city.place.running.directory.people},{name},{pid.hex()}\n" for name, pid in pids.items())
+        (file := tmp_path / "table.csv").write_text("system,value,pid\n" + "".join(rows))
+        where = ("--home", city.place.home.layout.root, *city.hospital.node)
+        await city.hospital.command("identity", "import-identifiers", file, *where)
+
+    table = {}
     for name, can_have_moved in (("alice", False), ("ann", True), ("new", True)):
-        city.wallet_patient(name, blocks=False)
+        table[name] = city.wallet_patient(name, blocks=False)
         city.place.chain.now_ms += 1
         city.back_up()
         city.restore()
         city.compare()
         assert is_in_doubt() == can_have_moved
-        note_import(city.place.tables)
+        for part in ({}, {name: table[name]}):
+            await import_table(part)
+            assert is_in_doubt() == can_have_moved
+        await import_table(table)
         assert not is_in_doubt()
+
+
+async def test_audit_events_and_the_accounting_name_the_period_that_a_restore_has_lost(city):
+    city.place.staff("dr-weber,physician,", "audit,auditor,")
+    city.place.chain.tick()
+    assert warnings(await city.place.get("AuditEvent?patient=old", "audit")) == []
+    city.back_up()
+    city.restore()
+    city.compare()
+    (period,) = warnings(await city.place.get("AuditEvent?patient=old", "audit"))
+    assert "may lack records that were shown between" in period
+    assert period in (await city.place.get("Patient/old/$accounting", "audit")).text
