@@ -90,6 +90,18 @@ def may_have_part(whole: str, part: str) -> bool:
     return part != "Encounter" and bool(steps_from_referrer(whole, part, is_wide=False))
 
 
+def may_follow(whole: str, other: str) -> bool:
+    """Return whether a record of the type `other` can describe or replace one of the type `whole`, in any visit."""
+    if other == "AppointmentResponse":
+        return whole == "Appointment"
+    return other in _DESCRIBING or (whole in LETTERS and other in (*LETTERS, "List"))
+
+
+def may_fulfil(order: str, other: str) -> bool:
+    """Return whether a record of the type `other` can take its visit from one of the type `order`."""
+    return order == "ServiceRequest" and other in _ORDERED
+
+
 def _is_part(whole: RecordTies, link: Link, part: RecordTies) -> bool:
     """A value that is computed from a result, or comments on it, does not make that result its part."""
     is_listed = link.element in ("result", "hasMember") if part.kind == "Observation" else link.element != "focus"

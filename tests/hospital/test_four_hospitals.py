@@ -134,7 +134,10 @@ async def test_a_chart_at_four_hospitals_outlives_one_of_them(tmp_path: Path) ->
             cluster.kill(B)
             gateway.kill()  # so that it has no sealed records in memory
             await gateway.start()
-            copied = f"Records of {B} may come from a copy, which can lack the newest."
+            copied = (
+                f"Records of {B} may come from a copy, which can lack the newest, "
+                "and withholds any that a restriction might cover."
+            )
             assert await timeline(one, patient, hospital.token("second")) == (whole, {copied})
             services[ALONE].process.send_signal(signal.SIGSTOP)
             rest, silent = [each for each in whole if each[1] != ALONE], f"{ALONE} does not answer just now."

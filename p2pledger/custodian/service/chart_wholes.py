@@ -8,10 +8,11 @@ import json
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from cachetools import LRUCache
 
-from p2pledger.fhir.belonging import ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.fhir.belonging import ChartGraph, RecordTies, Tie, may_follow, may_fulfil, may_have_part
 from p2pledger.fhir.inheritance import Link
 from p2pledger.fhir.origins import UNKNOWN
 from p2pledger.fhir.resources import local_id
@@ -35,6 +36,14 @@ class _Stored:
     entry: ManifestEntry
     ties: RecordTies
     is_readable: bool
+
+
+class _Shape(NamedTuple):
+    """What a manifest tells about the links that a record could have."""
+
+    kind: str
+    names_visit: bool
+    has_known_links: bool
 
 
 class ChartWholes:
@@ -117,14 +126,26 @@ def _wholes(stored: Sequence[_Stored], manifests: Sequence[Manifest], excluded: 
 
 
 def _mark_possible_parts(stored: Sequence[_Stored], marks: Sequence[set[Whole]]) -> None:
-    """Mark the records that could be parts of an excluded record which cannot be decrypted.
-
-    Those are the records of a fitting type that name the same visit, or that name none and are of the same month.
-    """
-    pairs = [(one.entry, found) for one, found in zip(stored, marks, strict=True) if found and not one.is_readable]
-    unread = {(x.resource_type, x.encounter, x.month, whole.in_doubt()) for x, found in pairs for whole in found}
-    for kind, visit, month, whole in unread:
-        for one, found in zip(stored, marks, strict=True):
-            is_near = one.entry.encounter == visit if one.entry.encounter else one.entry.month == month
-            if is_near and may_have_part(kind, one.entry.resource_type):
+    """Mark as in doubt all that could be hidden with an excluded record, by links that cannot be decrypted."""
+    shapes = [_Shape(one.entry.resource_type, bool(one.entry.encounter), one.is_readable) for one in stored]
+    doubts = {one: set[Whole]() for one in shapes}
+    waiting = {(shape, whole.in_doubt()) for shape, found in zip(shapes, marks, strict=True) for whole in found}
+    while waiting:
+        shape, whole = waiting.pop()
+        for other, found in doubts.items():
+            if whole not in found and _may_pass_on(shape, other, whole):
                 found.add(whole)
+                waiting.add((other._replace(has_known_links=False), whole))  # The graph has not followed its links.
+    for shape, found in zip(shapes, marks, strict=True):
+        found.update(doubts[shape])
+
+
+def _may_pass_on(hidden: _Shape, other: _Shape, whole: Whole) -> bool:
+    if hidden.has_known_links and other.has_known_links:
+        return False
+    if may_follow(hidden.kind, other.kind):
+        return True
+    is_part = not hidden.has_known_links and may_have_part(hidden.kind, other.kind)
+    if whole.encounters:
+        return not other.names_visit and (is_part or may_fulfil(hidden.kind, other.kind))
+    return is_part

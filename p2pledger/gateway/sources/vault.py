@@ -82,6 +82,7 @@ from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
 
 T = TypeVar("T")
+_FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"
 _PARTLY_OPEN = "Records are missing, because so long a chart takes several accesses, and some were denied."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _CLASSES_LIMITED = (
@@ -463,7 +464,7 @@ class VaultReader:
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
         listed = (vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED))
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
-        warnings += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
+        warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):

@@ -11,6 +11,7 @@ import httpx2
 import pytest
 
 from p2pledger.custodian.service.access_preview import AccessPreview
+from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.gateway.editing import edited
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
@@ -152,6 +153,19 @@ async def test_in_a_vault(tmp_path: Path, excluded: str, hidden: list[dict[str, 
         answer = await place.ask("GET", "Patient/ann/$everything")
         assert shown(answer) == {one["id"] for one in CHART if one not in hidden}
         assert IN_DOUBT not in answer.text
+
+
+@each_exclusion
+async def test_a_replica_that_cannot_read_links_hides_no_less(
+    tmp_path: Path, excluded: str, hidden: list[dict[str, Any]]
+) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*CHART, record("AllergyIntolerance/nuts"))
+        restrict(place, excluded)
+        with patch.object(ChartWholes, "_read", return_value=None):
+            found = shown(await place.ask("GET", "Patient/ann/$everything"))
+        assert found.isdisjoint(one["id"] for one in hidden) and {"today", "nuts"} <= found
+        assert ("potassium" in found) == (excluded != "DiagnosticReport/report")  # The report could list it.
 
 
 async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) -> None:
