@@ -24,9 +24,9 @@ from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction, de
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.labels.handles import is_plain
-from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
+from p2pledger.gateway.labels.lookup import LOOKUP_FAILED, Labeller, LabelLookup
 from p2pledger.gateway.labels.referrers import REFERRERS
 from p2pledger.gateway.labels.sharing import LabelSharing, SharedLookups
 from p2pledger.gateway.people.member_directory import MemberDirectory
@@ -194,7 +194,7 @@ class Authoriser:
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels, lookup)
         rules = await rules.with_policies(requester, index)
-        if not rules.predict(requester, index):
+        if not rules.predict(requester, index) and not lookup.has_failed:
             await self._log_and_refuse(rules, requester, index)
         return pid
 
@@ -208,7 +208,12 @@ class Authoriser:
         await self._wait_and_refuse()
 
     async def refuse_hidden(self, prediction: Prediction) -> NoReturn:
-        """Raise NOT_FOUND for a prediction's hidden records, and have the denial logged after the answer."""
+        """Raise NOT_FOUND for a prediction's hidden records, and have the denial logged after the answer.
+
+        If only a failed lookup hides them, raise NO_UPSTREAM instead. A search for their id says as much.
+        """
+        if LOOKUP_FAILED in prediction.warnings:
+            raise RequestError(NO_UPSTREAM, "the labels or the visit of a record could not be looked up")
         chart, requester = prediction.chart, prediction.requester
         items, labels = zip(*prediction.hidden, strict=True)
         consents = deciding_consents(chart.rules, requester)

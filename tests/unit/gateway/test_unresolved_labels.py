@@ -9,10 +9,12 @@ from starlette.responses import Response
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.wallet.consents import Scope
+from tests.consents import data, deny, permit
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import HospitalServer, Place, ids, observation
 from tests.unit.gateway.test_export import finished, lines
 from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.test_upstream_consents import grant, to
 
 pytestmark = pytest.mark.slow
 ORDERS = "ServiceRequest?patient=ann"
@@ -59,7 +61,7 @@ async def test_only_a_consent_that_excludes_nothing_shows_an_unresolved_record(p
     place.consent("ann", scope=scopes[excluded])
     is_shown = excluded == "nothing"
     assert ids(await place.get(ORDERS)) == ["swab", "lost", "scan" if is_shown else "incomplete"]
-    assert (await place.get("ServiceRequest/scan")).status_code == (200 if is_shown else 404)
+    assert (await place.get("ServiceRequest/scan")).status_code == (200 if is_shown else 502)
 
 
 async def test_an_answer_says_that_it_is_incomplete_if_a_lookup_has_failed(place: Place) -> None:
@@ -124,6 +126,14 @@ async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(pla
         "ann", scope=Scope(classes=await place.running.directory.custodian.handles(ann.did, [("class", "allergy")]))
     )
     assert ids(await place.get(ORDERS)) == []
+    assert (await place.get("ServiceRequest/scan")).status_code == 404
+
+
+async def test_a_record_whose_visit_cannot_be_looked_up_is_not_said_to_be_missing(place: Place) -> None:
+    results = (observation(name, encounter=to(f"Encounter/{x}")) for name, x in (("new", "broken"), ("hidden", "old")))
+    place.patient("ann", {"resourceType": "Encounter", "id": "old"}, *results)
+    await grant(place, permit(deny(**data("related", "Encounter/old"))))
+    assert [(await place.get(f"Observation/{one}")).status_code for one in ("new", "hidden")] == [502, 404]
 
 
 async def test_every_answer_says_that_sensitive_records_are_left_out_unless_the_permission_covers_them(place: Place):
