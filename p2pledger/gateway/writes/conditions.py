@@ -311,7 +311,24 @@ class Conditions:
         if item is not None and item.resource.get("id", identifier) != identifier:
             raise RequestError(MALFORMED)
         data = request.data if item is None else msgspec.json.encode({**editable(item), "id": identifier})
-        return replace(request, identifier=identifier, data=data)
+        request = replace(request, identifier=identifier, data=data)
+        named, owner = self._patient_of(item, kind), self._patient_of(found, kind)
+        if not self.query.is_source:
+            await self._require_no_hidden_twin(found, parameters)
+        elif named and owner and named != owner and owner in await self.stored.charts(named):
+            return in_merged_chart(request, named, owner, self.records.upstream.bases)
+        return request
+
+    async def _require_no_hidden_twin(self, found: ExtractedResource, parameters: Parameters) -> None:
+        """Refuse to change a visible match if a hidden record has its identifier too, and may be the one meant."""
+        kind = found.resource_type
+        patient = self._patient_of(found, kind)
+        _, filters = await self._chart_and_filters(kind, parameters, patient)
+        if "identifier" in dict(filters) and len(stated_by(found.resource, filters)) == len(filters):
+            others = [one for one in await self.stored.search(kind, filters, patient) if name_of(one) != name_of(found)]
+            if hidden := await self.stored.hidden_among(others):
+                self.stored.note(hidden[:1])
+                raise RequestError(HIDDEN_MATCH)
 
     async def _only_match(self, condition: _Condition, patient: str | None) -> ExtractedResource | None:
         if self.query.is_source:
@@ -451,6 +468,15 @@ def _is_reference(kind: str, parameter: str) -> bool:
 
 def _relative(address: str, bases: Sequence[str]) -> str:
     return next((address.removeprefix(f"{one}/") for one in bases if address.startswith(f"{one}/")), address)
+
+
+def in_merged_chart(request: WriteRequest, named: str, owner: str, bases: Sequence[str]) -> WriteRequest:
+    """Return an update that leaves its record with `owner`, although it names the patient's other id.
+
+    After a merge, a source knows only her surviving id. Restrictions name records under the id that has them.
+    """
+    prefixes = ("", *(f"{one}/" for one in bases))
+    return with_targets(request, {f"{one}Patient/{named}": f"Patient/{owner}" for one in prefixes})
 
 
 def with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequest:

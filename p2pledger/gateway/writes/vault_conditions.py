@@ -25,6 +25,7 @@ from p2pledger.gateway.writes.conditions import (
     NO_SEARCH,
     TOO_MANY,
     condition_of,
+    in_merged_chart,
     with_targets,
 )
 from p2pledger.gateway.writes.own_condition import not_met, require_met
@@ -41,7 +42,7 @@ _UNSUPPORTED = Fault(
     "In a vault, a condition takes 'identifier', and nothing else but 'patient'. The condition of a patch needs both.",
 )
 _NOT_UPDATABLE = Fault(
-    409, "conflict", "The matching record is in a merged chart, or was ingested without an id. Nothing was stored."
+    409, "conflict", "The matching record or its merged chart has no id that you can use. Nothing was stored."
 )
 
 
@@ -85,14 +86,15 @@ class VaultConditions:
             require_met(item.resource, numbers)
         if (match := await self._match(kind, numbers, patient)) is None:
             return self._as_create(request), patient
-        identifier, tag = match
+        identifier, tag, owner = match
         if request.method == "POST":
-            return replace(request, identifier=identifier, match=tag), patient
+            return replace(request, identifier=identifier, match=tag), owner
         if item is not None and item.resource.get("id", identifier) != identifier:
             raise RequestError(MALFORMED)
         data = request.data if item is None else edited({**editable(item), "id": identifier}).data
         is_stated = request.match is not None or (item is not None and meta_version(item) is not None)
-        return replace(request, identifier=identifier, data=data, match=request.match if is_stated else tag), patient
+        request = replace(request, identifier=identifier, data=data, match=request.match if is_stated else tag)
+        return request if owner == patient else in_merged_chart(request, patient, owner, self.bases), owner
 
     async def log_unwritten(self) -> None:
         """Log a refused write of each record that was found, so that nobody can probe a chart unseen."""
@@ -111,8 +113,8 @@ class VaultConditions:
             raise RequestError(VERSION_CONFLICT)
         return replace(request, method="POST")
 
-    async def _match(self, kind: str, numbers: Parameters, patient: str) -> tuple[str, str] | None:
-        """Return the id and ETag of the one record with these identifiers."""
+    async def _match(self, kind: str, numbers: Parameters, patient: str) -> tuple[str, str, str] | None:
+        """Return the id, ETag and patient of the one record with these identifiers."""
         query = self.query
         if not query.is_source and not query.caller.scopes.cover(kind, "s"):
             raise RequestError(NO_SEARCH)
@@ -134,9 +136,15 @@ class VaultConditions:
                 raise RequestError(HIDDEN_MATCH)
         if len(refs) > 1:
             raise RequestError(AMBIGUOUS)
-        if found[0].pid != pid or found[0].resource_id is None:
+        owner = patient if found[0].pid == pid else await self._merged_patient(found[0].pid)
+        if owner is None or found[0].resource_id is None:
             raise RequestError(_NOT_UPDATABLE)
-        return found[0].resource_id, f'W/"{version_id(refs[0])}"'
+        return found[0].resource_id, f'W/"{version_id(refs[0])}"', owner
+
+    async def _merged_patient(self, pid: bytes) -> str | None:
+        """Return the id of a merged chart, unless it has none of its own or the token is limited to another."""
+        name = await self.directory.custodian.identifier(self.directory.people, pid)
+        return name if name and self.query.is_about(name) and await self.directory.pid(name) == pid else None
 
     async def _named(self, parameters: Parameters) -> set[str]:
         """Return the patients whom a condition's other parameters name."""

@@ -137,7 +137,7 @@ async def test_privacy_costs_only_the_care_that_she_chose(hospital: Hospital, se
     assert "old-Encounter" not in (await _search(place.get, "Encounter?patient=ann")).records
 
 
-async def _admit(place: VaultPlace, folder: Path, patient: str, records: list[Resource]) -> None:
+async def admit(place: VaultPlace, folder: Path, patient: str, records: list[Resource]) -> None:
     chain, pid = place.hospital.ward.chain, id16(patient)
     chain.register(patient, "patient", BERG, "Berg")
     PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, patient): Person(id16("Berg"), pid)})
@@ -157,7 +157,7 @@ async def test_the_same_holds_in_a_vault(tmp_path: Path, seed: int) -> None:
         random, get, chain = Random(seed), partial(place.ask, "GET"), place.hospital.ward.chain
         await place.take(*_visit(random, "ann", "old", "finished"), *_visit(random, "ann", "ann", "in-progress"))
         for patient in ("ben", "arrival"):
-            await _admit(place, tmp_path, patient, random.sample(_visit(random, patient, patient, "in-progress"), 6))
+            await admit(place, tmp_path, patient, random.sample(_visit(random, patient, patient, "in-progress"), 6))
         charts = {one: await _chart(get, one) for one in ("ann", "ben", "arrival")}
         for patient, chart in charts.items():
             assert not any(one.is_incomplete for one in chart)

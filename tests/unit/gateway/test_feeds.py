@@ -121,6 +121,17 @@ async def test_another_writer_neither_copies_a_hidden_record_nor_learns_its_code
     assert (await send(place, "POST", "Observation", by_number, **program(place, "lab"))).status_code == 201
 
 
+async def test_another_writer_does_not_update_the_open_twin_of_a_hidden_record(place):
+    place.patient(
+        "ann", numbered("Observation", "7", id="virus", **HIDDEN), numbered("Observation", "7", id="k", **FIRST)
+    )
+    place.consent("ann")
+    before = dict(place.behind.records)
+    for method, body in (("PUT", numbered("Observation", "7", valueString="secret", **ANN)), ("PATCH", AMEND)):
+        assert (await send(place, method, "Observation?identifier=7", body)).status_code == 409
+    assert place.behind.records == before
+
+
 async def test_a_record_must_meet_its_own_condition(place):
     for name in ("ann", "ben"):
         place.patient(name)
