@@ -52,6 +52,8 @@ _TELL_OF_THE_VISIT = frozenset(
 _WARD_CARE = (
     frozenset({"Flag", "Task", "ServiceRequest", "DeviceRequest", "NutritionOrder", "RequestGroup"}) | _MEDICINES
 )
+_WARD_PLANS = frozenset({"CarePlan", "CareTeam", "Goal", "RiskAssessment", "QuestionnaireResponse"})
+"""What a ward's flags, orders and tasks follow from. A falls flag must not be hidden with its risk assessment."""
 _STAY_CLASSES = frozenset({"IMP", "ACUTE", "NONAC", "SS", "OBSENC", "EMER", "I", "E", "INPATIENT", "EMERGENCY"})
 """The codes and names for `Encounter.class`, in HL7 v3 and v2, which say that the patient is in the hospital's care."""
 _REFERRAL_CODES = frozenset({"3457005", "306206005", "11429006", "409063005", "57133-1"})
@@ -345,12 +347,15 @@ class LabelGraph:
             for target in self._targets[source]:
                 if _is_ward(kind := self._records[target].kind, record.kind):
                     continue
-                is_exempt = record.is_ward_care and target in self._stays
+                is_exempt = record.is_ward_care and (target in self._stays or self._is_plan_of_stay(target))
                 for step in (Step.DIRECT,) if is_exempt else steps_from_target(kind, record, is_wide=self._is_wide):
                     heirs[step][target].append(source)
                 for step in steps_from_referrer(record.kind, kind, is_wide=self._is_wide):
                     heirs[step][source].append(target)
         return heirs
+
+    def _is_plan_of_stay(self, place: int) -> bool:
+        return self._records[place].kind in _WARD_PLANS and not self._stays.isdisjoint(self._targets[place])
 
     def _earlier_targets(
         self, earlier: Callable[[], Iterable[EarlierRecord]], identified: Callable[[], Iterable[EarlierRecord]]

@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from p2pledger.fhir.clinical_dates import months_of
+from p2pledger.fhir.compartments import class_of
 from p2pledger.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
+from p2pledger.fhir.inheritance import links_in
 from p2pledger.fhir.origins import author_references, visit_references
 from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
@@ -34,6 +36,7 @@ class Restricted:
     by_visit: bool
     by_record: bool
     by_author: bool
+    by_class: bool
     periods: Collection[tuple[int, int]]
     """All of her hidden periods, each as its first and last month."""
 
@@ -41,19 +44,22 @@ class Restricted:
 def may_lift_restriction(stored: Resource, new: Resource) -> bool:
     """Return whether an update changes anything by which a restriction could cover the record or its parts."""
     has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
-    return has_moved or any(_dropped_links(stored, new, name) for name in _LINKS)
+    return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _LINKS)
 
 
 def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restricted) -> None:
     """Keep the new version and its parts under the restrictions that cover the stored one. Raises InvalidInput."""
-    codes, before, after = corrections_of(stored), _months(stored), _months(new)
+    _keep_tags(new, codes := corrections_of(stored))  # First, so that a repeated correction is no further change.
+    before, after = _months(stored), _months(new)
     if restricted.by_visit and _changes_visit(stored, new):
         codes.append(VISIT)
     if restricted.by_author and _drops_author(stored, new):
         codes.append(AUTHOR)
     if before and any(_overlap(before, one) and not _overlap(after, one) for one in restricted.periods):
         codes.append(f"{before[0]}-{before[1]}")
-    _keep_in_meta(new, "tag", ({"system": SYSTEM, "code": one} for one in dict.fromkeys(codes)))
+    _keep_tags(new, codes)
+    if restricted.by_class and _changes_class(stored, new) and (kept := _listed(stored, "category")):
+        new["category"] = [*kept, *(one for one in _listed(new, "category") if one not in kept)]  # The first counts.
     if restricted.by_visit or restricted.by_record or VISIT in codes:
         for name in _LINKS:
             if isinstance(stored.get(name), list):
@@ -62,8 +68,24 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
                 _keep_omitted(stored, new, [name])
 
 
+def _keep_tags(new: dict[str, Any], codes: Iterable[str]) -> None:
+    _keep_in_meta(new, "tag", ({"system": SYSTEM, "code": one} for one in dict.fromkeys(codes)))
+
+
+def _changes_class(stored: Resource, new: Resource) -> bool:
+    return class_of(stored) != class_of(new)
+
+
 def _changes_visit(stored: Resource, new: Resource) -> bool:
-    return _targets(visit_references(stored)) != _targets(visit_references(new))
+    return _visits(stored) != _visits(new)
+
+
+def _visits(resource: Resource) -> set[str]:
+    """Name a record's visits, so that relative, absolute and `urn:` references to one visit are equal."""
+    found = set[str]()
+    for one in visit_references(resource):
+        found |= {f"{link.kind or 'Encounter'}/{link.name}" for link in links_in(one, "")} or _targets([one])
+    return found
 
 
 def _drops_author(stored: Resource, new: Resource) -> bool:

@@ -57,17 +57,19 @@ def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyExce
 
 
 def restricts_by_origin(consents: Iterable[Consent]) -> bool:
-    """Return whether consents deny a visit, a record, an author or a period, which an update could leave."""
-    return any(one.encounters or one.records or one.authors or one.months for one in denied_scopes(consents))
+    """Return whether consents deny a visit, a record, an author, a period or a class, which an update could leave."""
+    scopes = denied_scopes(consents)
+    return any(x.encounters or x.records or x.authors or x.months or x.classes or x.compartments for x in scopes)
 
 
-def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], authors: Collection[bytes]) -> Restricted:
-    """Return how consents cover a record, given what it belongs to and the handles of its known authors."""
+def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Collection[bytes]) -> Restricted:
+    """Return how consents cover a record, given its wholes and the handles of its authors, class and compartment."""
     scopes, certain = denied_scopes(consents), [one for one in wholes if not one.is_in_doubt]
     return Restricted(
         by_visit=any(one.encounters for one in certain),
         by_record=any(one.records or one.compartments for one in certain),
-        by_author=any(handle in authors for one in scopes for handle in one.authors),
+        by_author=any(handle in handles for one in scopes for handle in one.authors),
+        by_class=any(x in handles for one in scopes for x in (*(one.classes or ()), *(one.compartments or ()))),
         periods={one.months for one in scopes if one.months},
     )
 

@@ -199,9 +199,7 @@ def _confirm_patients(vault: "Vault", charts: "Charts", pids: "Mapping[str, byte
         identifying = charts.identifying(name)
         if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
             _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source), yes)
-        if charts.has_attached_documents and (part := next(charts.parts(name), None)) is not None:
-            identifying = part.chart or part.items
-        confirm_cda_patients(vault, pid, identifying, yes)
+        confirm_cda_patients(vault, pid, charts.whole(name) if charts.has_attached_documents else identifying, yes)
 
 
 def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
@@ -338,6 +336,11 @@ def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None
         say(
             f"{counted(taking.unchanged, 'record is unchanged and was', 'records are unchanged and were')} not "
             f"ingested again, {counted(taking.revised, 'is a new version', 'are new versions')}"
+        )
+    if taking.kept_restricted:
+        say(
+            f"{counted(taking.kept_restricted, 'corrected record stays', 'corrected records stay')} under a "
+            "restriction that covered the earlier version. To show a misfiled record, ingest it with a new id"
         )
     if taking.beside:
         say(

@@ -12,6 +12,7 @@ from typing import Any
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller, stated_file
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import ChartComparison
@@ -114,6 +115,8 @@ async def ingest_document(
     """Label a document, relabel its heirs, and commit it to their vault. Raises like the two functions above."""
     vault, origin = heirs.vault, heirs.origin
     standing = ChartComparison(vault, patient.pid, origin, knows_versions=True) if origin.tells_reasons else None
+    if standing is not None:
+        (item,) = Corrections(vault, patient.pid, origin, standing).protected([item], OriginResolver())
     replaced = () if standing is None else standing.replaced_by([item])
     arrival = ChartLabeller(vault, origin.judges).arrival(patient.pid, [item], replaced)
     prepared = prepare_document(item, origin, patient, standing, origin.as_stored(arrival.judged))

@@ -11,6 +11,7 @@ from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
@@ -58,6 +59,8 @@ class IngestRun:
         """The numbers of records that were unchanged; that became new versions; that changed but were stored separately
         because the protocol version has no record versions; and that were stored separately because their server is
         unknown."""
+        self.kept_restricted = 0
+        """The number of corrected records that were changed, so that they stay under a patient's restriction."""
 
     async def take(self, ledger: LedgerClient, people: Mapping[str, Patient], progress: Progress = silent) -> None:
         """Ingest the charts of these patients, keyed by FHIR id, and count all other records as left out.
@@ -71,7 +74,8 @@ class IngestRun:
         for name, patient in people.items():
             async with nullcontext() if self._locks is None else self._locks.hold(CHART_LOCK, patient.pid):
                 standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
-                parts, sealed = charts.parts(name), partial(_from, progress, done, total)
+                corrections = Corrections(self._vault, patient.pid, self._origin, standing)
+                parts, sealed = corrections.in_parts(charts.parts(name)), partial(_from, progress, done, total)
                 while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
                     await trio.to_thread.run_sync(self.survey.add, part.items, name)
                     await self._take_part(ledger, part, patient, standing, sealed)
@@ -79,6 +83,7 @@ class IngestRun:
                 if self._origin.judges.is_narrow and knows_versions:
                     await StayCopies(self._labeller, self._replicas).renew(ledger, self._origin, patient)
             self._add_up(standing)
+            self.kept_restricted += corrections.count
             done += charts.records(name)
             progress(done, total)
         if self._refusal is not None and not self.committed and not self.unchanged:

@@ -111,6 +111,16 @@ class ChartComparison:
                     found.add(held.ref)
         return found
 
+    def corrected_by(self, item: ExtractedResource) -> Iterator[tuple[Manifest, ManifestEntry]]:
+        """Yield the stored records of which an incoming one may be a changed version."""
+        name = self._origin.known_by(item, self._pid)
+        named = list(self._held((item.resource_type, name))) if self._knows_versions else []
+        found = _of_source(named, source_of(item, self._origin.source))
+        if is_server_id(name) or (len(found) == 1 and self._is_alike(found[0], item)):
+            # A file with the same bytes can come with another visit, author or date.
+            changed = (one for one in found if item.media_type != FHIR_JSON or not _has_bytes(one, item))
+            yield from ((one.manifest, one.entry) for one in changed if not self._is_newer(one, item))
+
     def _enter(self, manifest: Manifest) -> None:
         number = len(self._batches)
         self._batches.append(manifest.batch_id)

@@ -350,6 +350,16 @@ class Charts:
             yield ChartPart(items, origins, part, self._bundle is not None, chart=chart if is_cut else (), first=first)
             first += len(places)
 
+    def whole(self, patient: str) -> Sequence[ExtractedResource]:
+        """Return the resources of all of a patient's `parts`, however many there are."""
+        parts = [*self.parts(patient)]
+
+        def item(place: int) -> ExtractedResource:
+            part = next(one for one in reversed(parts) if one.first <= place)
+            return part.items[place - part.first]
+
+        return LazySequence(item, sum(len(one.items) for one in parts))
+
     def leave(self, patient: str, why: str) -> None:
         """Count all records about a patient as left out of the ingest."""
         for at in self._own[patient]:

@@ -17,6 +17,7 @@ from p2pledger.client.times import instant
 from p2pledger.custodian.ingest.chart_labels import Arrival, ChartLabeller, FactCache
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
 from p2pledger.custodian.ingest.context import ingest_context
+from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.labelling import LabellingResult
@@ -257,7 +258,7 @@ class RecordIntake:
         for name in charts.patients:
             patient = patients[name]
             comparison = ChartComparison(self.vault, patient.pid, context, knows_versions=context.tells_reasons)
-            parts = list(charts.parts(name))
+            parts = list(Corrections(self.vault, patient.pid, context, comparison).in_parts(charts.parts(name)))
             if len(parts) > 1:
                 raise Rejected(Code.E_TOO_LARGE, "too many records of one patient for one batch: split the request")
             person = Person(Bytes16(self.custodian.organisation), Bytes16(patient.pid))

@@ -26,8 +26,9 @@ async def with_restrictions(
     if lookup.has_failed:
         raise RequestError(NO_UPSTREAM, "the visit of a record that is to be updated could not be looked up")
     (entry,), new = directory.handles.without_doubt(index).entries, editable(sent)
+    handles = {*entry.authors, entry.class_handle, *entry.compartments}
     try:
-        keep_restrictions(editable(earlier), new, restricted(chart.all_scopes, entry.wholes, entry.authors))
+        keep_restrictions(editable(earlier), new, restricted(chart.all_scopes, entry.wholes, handles))
     except InvalidInput as error:
         raise RequestError(MALFORMED) from error
     return sent if new == editable(sent) else edited(new)

@@ -61,6 +61,20 @@ class UnfilteredRecords:
             shown.update(map(name_of, (await self.records.preview(query, patient, items)).items))
         return [one for one in items if name_of(one) not in shown]
 
+    async def as_shown(self, item: ExtractedResource) -> ExtractedResource:
+        """Return a record in the form in which consents show it to the writer, or as it is if they hide it."""
+        query, patient = replace(self.query, may_lease=False), min(self.records.upstream.owners(item), default="")
+        try:
+            requester = await self.records.authoriser.requester(query)
+        except RequestError as failure:
+            if failure.fault.status >= 429:
+                raise
+            return item  # It has no purpose for which it could read.
+        shown = await self.records.by_consents(query, requester, patient, [item])
+        if failures_among(shown.warnings):
+            raise RequestError(NO_UPSTREAM)
+        return next(iter(shown.items), item)
+
     def note(self, items: Iterable[ExtractedResource]) -> None:
         """Remember that the answer depends on these records."""
         self.found |= {name_of(one): self.records.upstream.owners(one) for one in items}

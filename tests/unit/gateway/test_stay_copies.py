@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -16,7 +17,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.version_history import Lineage, last_versions
 from tests.unit.gateway.test_belonging import record, restrict
-from tests.unit.gateway.test_stays import CARE, DELIRIUM, STAY, TELLING, icd
+from tests.unit.gateway.test_stays import CARE, DELIRIUM, RECODED, RECODING, STAY, TELLING, icd
 from tests.unit.gateway.test_upstream_consents import to
 from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
 from tests.unit.health.world import PID
@@ -64,6 +65,18 @@ async def test_writing_the_copy_back_keeps_the_diagnosis(vault: VaultPlace) -> N
     assert not any(map(lineage.is_own_latest, lineage.originals))
     recorded = structs.replace(held[1], resource_id="#reduced/1/000102030405060708090a0b0c0d0e0f/7/stay")
     assert (str(recorded.original), recorded.as_served().fhir_id) == ("000102030405060708090a0b0c0d0e0f/7", "stay")
+
+
+async def test_a_source_that_edits_the_copy_keeps_the_diagnosis(vault: VaultPlace) -> None:
+    vault.hospital.staff("feed,physician,,")
+    ask, purpose = partial(vault.ask, who="feed", scope="system/*.cruds"), {"Purpose-Of-Use": "TREAT"}
+    for method, body in (("PUT", STAY | {"status": "finished", "meta": {}}), ("PATCH", RECODING)):
+        vault.hospital.ward.chain.tick()
+        read = await ask("GET", "Encounter/stay?patient=ann", **purpose)
+        assert (await ask(method, "Encounter/stay?patient=ann", body, **{"If-Match": read.headers["etag"]})).is_success
+    store = vault.hospital.ward.vault
+    (held,) = (one for one in last_versions(store.chart(PID)) if one[1].resource_type == "Encounter")
+    assert json.loads(store.open_entry(*held)) | {"meta": STAY["meta"]} == RECODED
 
 
 async def test_the_copy_follows_the_stay_and_its_diagnoses(vault: VaultPlace) -> None:

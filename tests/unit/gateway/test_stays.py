@@ -18,6 +18,8 @@ from tests.unit.gateway.place import Place, place_in
 from tests.unit.gateway.test_belonging import record, shown, with_first_version
 from tests.unit.gateway.test_bulk_data import manifest_of
 from tests.unit.gateway.test_export import fetch
+from tests.unit.gateway.test_feeds import program
+from tests.unit.gateway.test_overlay_write import send
 from tests.unit.gateway.test_upstream_consents import grant, to
 from tests.unit.gateway.vaults import vault_place
 
@@ -40,21 +42,33 @@ TELLING = STAY | {
     "reasonReference": [to("#inner")],
     "extension": [{"url": "urn:main", "valueReference": to("Condition/delirium")}],
 }
+RECODING = [{"op": "replace", "path": "/reasonCode/0", "value": icd("K35.2")}]
+RECODED = TELLING | {"status": "finished", "reasonCode": [icd("K35.2"), icd("F05.9")]}
 DELIRIUM = record("Condition/delirium", code=icd("F05.9"), encounter=AT)
 CARE = [
     record("Condition/appendix", code=icd("K35.8")),
     record("Flag/falls", code={"text": "Risk of falls"}, encounter=AT),
     record("ServiceRequest/dressing", code={"text": "Change the dressing"}, encounter=AT),
     record("Task/round", focus=to("ServiceRequest/dressing"), encounter=AT),
+    record("Task/turning", basedOn=[to("CarePlan/nursing")], encounter=AT),
+    record(
+        "Flag/ulcer", extension=[{"url": "urn:detail", "valueReference": to("RiskAssessment/braden")}], encounter=AT
+    ),
 ]
 PAPERS = [
+    record("CarePlan/nursing", encounter=AT),
+    record("RiskAssessment/braden", encounter=AT),
+    record("CarePlan/calming", addresses=[to("Condition/delirium")], encounter=AT),
+    record("Task/sitter", basedOn=[to("CarePlan/calming")], encounter=AT),
     record("DocumentReference/letter", context={"encounter": [AT]}),
     record("Claim/bill", item=[{"encounter": [AT]}]),
     record("ServiceRequest/referral", code={"text": "Referral"}, encounter=AT),
     record("Task/watch", reasonReference=to("Condition/delirium"), encounter=AT),
 ]
 VISIBLE = {"stay", *(one["id"] for one in CARE)}
-EVERYTHING = "Patient/ann/$everything?_type=Encounter,Condition,Flag,ServiceRequest,Task,DocumentReference,Claim"
+EVERYTHING = (
+    "Patient/ann/$everything?_type=Encounter,Condition,Flag,ServiceRequest,Task,DocumentReference,Claim,CarePlan"
+)
 
 
 @pytest.fixture
@@ -138,6 +152,16 @@ async def test_writing_the_stay_back_keeps_the_diagnosis_and_does_not_show_it(wa
         assert answer.status_code == 200 and "F05" not in answer.text and "delirium" not in answer.text
     stored = ward.behind.records["Encounter", "stay"].resource
     assert stored == TELLING | {"status": "onleave", "reasonCode": [icd("K35.2"), icd("F05.9")], "meta": stored["meta"]}
+
+
+async def test_a_source_that_edits_the_stay_as_it_has_read_it_keeps_the_diagnosis(ward: Place) -> None:
+    feed = program(ward, scope="system/*.cruds") | {"Purpose-Of-Use": "TREAT"}
+    read = (await ward.get("Encounter/stay", **feed)).json()
+    written = await send(ward, "PUT", "Encounter/stay", read | {"status": "finished"}, **feed)
+    assert (
+        await send(ward, "PATCH", "Encounter/stay", RECODING, **feed, **{"If-Match": written.headers["etag"]})
+    ).is_success
+    assert ward.behind.records["Encounter", "stay"].resource | {"meta": STAY["meta"]} == RECODED
 
 
 @pytest.mark.parametrize("order", [*permutations(range(3))], ids=str)

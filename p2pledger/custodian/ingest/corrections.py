@@ -1,0 +1,115 @@
+"""Keep a corrected record in a vault under the restrictions that cover its stored version (`fhir.kept_protection`).
+
+Only a correction that would otherwise leave a restriction is changed. Every other record keeps its exact bytes.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from p2pledger.custodian.ingest.chart_labels import Stored
+from p2pledger.custodian.ingest.reingest import ChartComparison
+from p2pledger.custodian.ingest.seal import IngestContext
+from p2pledger.custodian.ingest.split_by_patient import ChartPart
+from p2pledger.custodian.ingest.spool import LazySequence
+from p2pledger.custodian.ingest.stored_json import editable, parsed, with_links
+from p2pledger.custodian.service.chart_wholes import ChartWholes, Wholes
+from p2pledger.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
+from p2pledger.fhir.kept_protection import Restricted, keep_restrictions
+from p2pledger.fhir.origins import UNKNOWN, OriginResolver
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import ManifestEntry, encounter_name
+from p2pledger.records.vault import Vault
+from p2pledger.records.wholes import Whole, restricted, restricts_by_origin
+
+
+def restrictions_on(held: Stored, context: IngestContext, wholes: Wholes, kept: Collection[str] = ()) -> Restricted:
+    """Return how restrictions cover a stored record, apart from those on the authors whom its correction has `kept`."""
+    (manifest, entry), pid = held, held[0].pid
+    authors = (context.custodian.handle(pid, "author", one) for one in entry.authors if one not in (UNKNOWN, *kept))
+    handles = {*authors, context.custodian.handle(pid, "class", entry.resource_class), entry.compartment}
+    return restricted(context.consents[pid], wholes.get(manifest.ref(entry.index), ()), handles)
+
+
+@dataclass(slots=True)
+class Corrections:
+    """Prepares the records that are ingested into one locked chart. All methods block, and raise InvalidInput."""
+
+    vault: Vault
+    pid: bytes
+    context: IngestContext
+    comparison: ChartComparison
+    count: int = 0
+    """The number of corrections that were kept under a restriction."""
+
+    def in_parts(self, parts: Iterable[ChartPart]) -> Iterator[ChartPart]:
+        """Yield the parts of an incoming chart, with each record as it is to be stored."""
+        chart: Sequence[ExtractedResource] = ()
+        for part in parts:
+            if part.chart:
+                chart = chart or self.protected(part.chart, part.origins)
+                yield replace(part, chart=chart, items=_slice(chart, part.first, len(part.items)))
+            else:
+                yield replace(part, items=self.protected(part.items, part.origins))
+
+    def protected(self, items: Sequence[ExtractedResource], origins: OriginResolver) -> Sequence[ExtractedResource]:
+        """Return the records as they are to be stored, and tell `origins` of the changed ones."""
+        consents = self.context.consents.get(self.pid, ())
+        if not restricts_by_origin(consents):
+            return items
+        excluded, changed = Whole.excluded_by(consents), dict[int, ExtractedResource]()
+        wholes: Wholes | None = None if excluded else {}
+        for place, item in enumerate(items):
+            for held in self.comparison.corrected_by(item):
+                if wholes is None:  # This decrypts the chart, so it waits for the first correction.
+                    wholes = ChartWholes(self.vault, can_decrypt=True).of(self.pid, excluded)
+                if (new := self._corrected(changed.get(place, item), held, origins, wholes)) is not None:
+                    changed[place] = new
+                    origins.add(new.resource, new.full_url)
+        self.count += len(changed)
+        return LazySequence(lambda place: changed.get(place) or items[place], len(items))
+
+    def _corrected(
+        self, item: ExtractedResource, held: Stored, origins: OriginResolver, wholes: Wholes
+    ) -> ExtractedResource | None:
+        """Return a correction with what it must keep, or None. Of a file, only the description changes."""
+        is_file, targets = item.media_type != FHIR_JSON, origins.links.of(item.resource)
+        links = {urn: f"{one.resource_type}/{one.name}" for urn, one in targets if isinstance(one.name, str)}
+        sent = dict(item.resource) if is_file else with_links(editable(item.data), links)
+        new, authors = deepcopy(sent), origins.authors(item.resource, AUTHORS_MAX)
+        keep_restrictions(self._open(held), new, restrictions_on(held, self.context, wholes, authors))
+        if new == sent:
+            return None
+        data = msgspec.json.encode(new)
+        return replace(item, data=item.data if is_file else data, resource=parsed(data).resource)
+
+    def _open(self, held: Stored) -> dict[str, Any]:
+        manifest, entry = held
+        if entry.media_type == FHIR_JSON:
+            with suppress(Rejected):  # It is lost or damaged, and this ingest may be what replaces it.
+                stored = editable(self.vault.open_entry(manifest, entry))
+                return dict(with_links(stored, manifest.links.get(entry.index, {})))
+        return _described(entry)
+
+
+def _described(entry: ManifestEntry) -> dict[str, Any]:
+    """Describe a record by its manifest. An earlier correction may be why its visit or author is unclear."""
+    unclear = [VISIT] * (entry.encounter == UNKNOWN) + [AUTHOR] * (UNKNOWN in entry.authors)
+    has_visit = entry.encounter and (entry.resource_type, entry.encounter) != ("Encounter", entry.resource_id)
+    return {
+        "resourceType": "DocumentReference",
+        "meta": {"tag": [{"system": SYSTEM, "code": one} for one in unclear]},
+        "date": f"{entry.month // 100:04}-{entry.month % 100:02}",
+        "author": [{"reference": one} for one in entry.authors],
+        "context": {"encounter": [{"reference": encounter_name(str(entry.encounter))}] if has_visit else []},
+    }
+
+
+def _slice(items: Sequence[ExtractedResource], first: int, size: int) -> Sequence[ExtractedResource]:
+    return LazySequence(lambda place: items[first + place], size)
