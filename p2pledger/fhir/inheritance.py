@@ -28,6 +28,7 @@ from functools import cache
 from typing import Any, TypeVar
 from urllib.parse import parse_qs
 
+from p2pledger.fhir.code_systems import ICD_9_CM, ICD_9_DIAGNOSES, ICD_10, readings
 from p2pledger.fhir.default_codes import ordinary_medicines
 from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import Label
@@ -187,6 +188,20 @@ def without_diagnoses(item: ExtractedResource) -> ExtractedResource:
     if isinstance(inside := rest.get("contained"), list):
         rest["contained"] = [one for one in inside if isinstance(one, dict) and one.get("resourceType") != "Condition"]
     return ExtractedResource(item.index, item.data, rest, around=item.around)
+
+
+def without_coded_diagnoses(item: ExtractedResource) -> ExtractedResource:
+    """Return a stay without the extensions whose value is an ICD code. Any other extension could name its service."""
+    if not _is_stay(item) or not isinstance(extensions := item.resource.get("extension"), list):
+        return item
+    rest = {**item.resource, "extension": [one for one in extensions if not _has_icd_value(one)]}
+    return ExtractedResource(item.index, item.data, rest, around=item.around)
+
+
+def _has_icd_value(extension: Any) -> bool:
+    value = extension.get("valueCodeableConcept") or extension.get("valueCoding") if isinstance(extension, dict) else {}
+    found = (x for one, _ in objects_in(value) for x in readings(str(one.get("system")), str(one.get("code"))))
+    return any(system in (ICD_10, ICD_9_CM, ICD_9_DIAGNOSES) for system, _ in found)
 
 
 def steps_from_target(target: str, heir: RecordLinks, *, is_wide: bool) -> tuple[Step, ...]:

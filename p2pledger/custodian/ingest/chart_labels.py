@@ -9,6 +9,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import compress
 from typing import Any, TypeAlias
 
 from cachetools import LRUCache
@@ -70,6 +71,8 @@ class ChartStays:
     """By position in the graph."""
     least: Mapping[RecordRef, set[Label]]
     """The labels that each stay has without its diagnoses."""
+    unexplained: Collection[RecordRef]
+    """The records with a label that nothing in the chart accounts for, as after the erasure of a diagnosis."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +81,8 @@ class _Chart:
     former: Sequence[Stored]
     """The sensitive versions that were revised, or are about to be. They pass on nothing, but explain stored labels."""
     relabelled: frozenset[bytes]
+    by_diagnosis: Sequence[set[Label]]
+    """For each of `latest`, the labels that its reduced copy lacks, and that therefore came from diagnoses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,13 +124,17 @@ class ChartLabeller:
         chart = self._chart(pid, (), _may_pass_on)
         plain_facts = self._facts(chart.latest, set())
         explained = spread([*plain_facts, *self._facts(chart.former, set())], is_wide=True)[: len(plain_facts)]
-        facts = _with_unexplained(plain_facts, chart.latest, explained)
+        facts = _with_unexplained(plain_facts, chart, explained)
         stored = [{*plain(entry.labels)} - {"N"} for _, entry in chart.latest]
-        direct = [one.direct | (own - known) for one, own, known in zip(facts, stored, explained, strict=True)]
+        unknown = [own - known for own, known in zip(stored, explained, strict=True)]
+        direct = [
+            one.direct | (own - exempt) for one, own, exempt in zip(facts, unknown, chart.by_diagnosis, strict=True)
+        ]
         graph = LabelGraph([one.links for one in facts], is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
         found = graph.spread([one.own | own for one, own in zip(facts, stored, strict=True)], direct)
-        least = {chart.latest[at][0].ref(chart.latest[at][1].index): labels for at, labels in found.reduced.items()}
-        return ChartStays(graph, found.labels, least)
+        refs = [manifest.ref(entry.index) for manifest, entry in chart.latest]
+        least = {refs[at]: labels for at, labels in found.reduced.items()}
+        return ChartStays(graph, found.labels, least, {*compress(refs, unknown)})
 
     def _spread(self, facts: Sequence[RecordFacts]) -> list[set[Label]]:
         return spread(facts, is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
@@ -133,7 +142,11 @@ class ChartLabeller:
     def _chart(self, pid: bytes, replaced: Collection[RecordRef], is_wanted: Callable[[ManifestEntry], bool]) -> _Chart:
         found, relabelled = dict[RecordRef, Stored](), set[bytes]()
         revised, copied = set(replaced), set[RecordRef]()
+        copies = defaultdict[RecordRef, list[ManifestEntry]](list)
         for manifest in self.vault.chart(pid):
+            for entry in manifest.entries:
+                if entry.resource_type == "Encounter" and entry.original:
+                    copies[entry.original].append(entry)
             wanted = (entry for entry in manifest.entries if is_wanted(entry) and entry.original is None)
             found |= {manifest.ref(entry.index): (manifest, entry) for entry in wanted}
             if manifest.change == "relabelled":
@@ -143,7 +156,8 @@ class ChartLabeller:
                 revised.update(manifest.revisions.values())
         latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
         former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
-        return _Chart(latest, former, frozenset(relabelled))
+        by_diagnosis = [_lacking_in(copies.get(one.ref(entry.index), ()), entry) for one, entry in latest]
+        return _Chart(latest, former, frozenset(relabelled), by_diagnosis)
 
     def _held(self, chart: _Chart, unreadable: set[RecordRef] | None) -> list[RecordFacts]:
         """Return the facts about the latest versions, with the labels that only their manifests know."""
@@ -151,7 +165,7 @@ class ChartLabeller:
             return []
         facts = self._facts(chart.latest, unreadable)
         explained = spread([*facts, *self._facts(chart.former, set())], is_wide=True)
-        return _with_unexplained(facts, chart.latest, explained[: len(facts)])
+        return _with_unexplained(facts, chart, explained[: len(facts)])
 
     def _facts(self, stored: Sequence[Stored], unreadable: set[RecordRef] | None) -> list[RecordFacts]:
         """Return the facts about stored records. A damaged one is added to `unreadable`, or raises if that is None."""
@@ -210,6 +224,10 @@ def _with_targets(facts: RecordFacts, entry: ManifestEntry, addresses: Mapping[i
     return replace(facts, links=replace(facts.links, references=references, names=names))
 
 
+def _lacking_in(copies: Iterable[ManifestEntry], stay: ManifestEntry) -> set[Label]:
+    return {label for one in copies for label in plain(stay.labels) if label not in plain(one.labels)}
+
+
 def _is_sensitive(entry: ManifestEntry) -> bool:
     return entry.labels != ("N",)
 
@@ -219,13 +237,14 @@ def _may_pass_on(entry: ManifestEntry) -> bool:
 
 
 def _with_unexplained(
-    facts: Sequence[RecordFacts], stored: Sequence[Stored], explained: Sequence[set[Label]]
+    facts: Sequence[RecordFacts], chart: _Chart, explained: Sequence[set[Label]]
 ) -> list[RecordFacts]:
     """Add the stored labels that are not `explained`, which means that even the wide rule does not derive them.
 
     Such a label was on the record's Bundle, came through a `urn:uuid:` reference, or is from an earlier table. Unless
     its whole batch has it, it may be the diagnosis of a visit, which must not reach ordinary care.
     """
+    stored = chart.latest
     pairs = zip(stored, explained, strict=True)
     unexplained = [{*plain(entry.labels)} - {"N", *restricted(known)} for (_, entry), known in pairs]
     in_batch, batches = defaultdict[bytes, set[Label]](set), {one.batch_id: one for one, _ in stored}
@@ -233,10 +252,10 @@ def _with_unexplained(
         in_batch[manifest.batch_id] |= labels
     of_bundle = {batch_id: _on_all(labels, batches[batch_id]) for batch_id, labels in in_batch.items()}
     found = []
-    for one, (manifest, _), labels in zip(facts, stored, unexplained, strict=True):
+    for one, (manifest, _), labels, exempt in zip(facts, stored, unexplained, chart.by_diagnosis, strict=True):
         marks = of_bundle[manifest.batch_id]
         may_be_diagnosis = Step.DIAGNOSIS in steps_from_target("Encounter", one.links, is_wide=False)
-        direct = marks if may_be_diagnosis else marks | labels
+        direct = marks - exempt if may_be_diagnosis else marks | labels
         found.append(replace(one, own=one.own | marks | labels, direct=one.direct | direct) if marks | labels else one)
     return found
 

@@ -40,7 +40,14 @@ from p2pledger.fhir.code_tables import (
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.file_contents import findings_in
 from p2pledger.fhir.identity import source_of
-from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
+from p2pledger.fhir.inheritance import (
+    EarlierRecord,
+    RecordLinks,
+    inherited,
+    nothing,
+    without_coded_diagnoses,
+    without_diagnoses,
+)
 from p2pledger.fhir.own_tables import read_table, read_value_set, table_name
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
@@ -223,7 +230,7 @@ class LabellingPolicy:
 
     def direct_labels(self, item: ExtractedResource, answer: Labels | None, own: set[Label]) -> set[Label]:
         """Return those of a record's `own` labels that are not due to the diagnoses that a visit lists."""
-        part = without_diagnoses(item) if own else item
+        part = without_diagnoses(without_coded_diagnoses(item) if self.is_narrow else item) if own else item
         return own if part is item else own & self.own_labels(part, answer)[0]
 
     def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:

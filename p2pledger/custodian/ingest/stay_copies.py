@@ -77,11 +77,14 @@ class StayCopies:
         ids = {entry.resource_id for one in chart for entry in one.entries}
         for one in (x for x in candidates if str(x.ref) not in withheld):
             try:
-                data = self.labeller.vault.open_entry(one.batch, one.entry)
+                data = shown = self.labeller.vault.open_entry(one.batch, one.entry)
+                if one.ref in stays.unexplained and (made := lineage.copies([one.ref])):
+                    # Only its copies still tell which parts were sensitive. The smallest has none of them.
+                    shown = min(map(self.labeller.vault.open_record, made), key=len)
             except Rejected:  # It is lost or damaged, which `vault audit` reports.
                 continue
             is_reducible = one.ref in stays.least and labelled.isdisjoint(x.batch_id for x in lineage.all_of(one.ref))
-            copy = self._reduced(one, data, stays) if is_reducible and not _has_lost_link(one, data, ids) else None
+            copy = self._reduced(one, shown, stays) if is_reducible and not _has_lost_link(one, data, ids) else None
             if (earlier := one.earlier_copy) is None:
                 found += [copy] if copy else []
             elif not _is_stored(

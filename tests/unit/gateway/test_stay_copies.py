@@ -8,14 +8,21 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+import trio
 from msgspec import structs
 
+from p2pledger.custodian.erasure import EraseLetter, erase_in_vault, make_order
+from p2pledger.custodian.erasure_decision import ErasureDecider
+from p2pledger.custodian.erasure_versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.ingest.stay_copies import StayCopies
+from p2pledger.custodian.service.database import Tables
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.version_history import Lineage, last_versions
+from p2pledger.wallet.keyring import Patient
+from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX
 from tests.unit.gateway.test_belonging import record, restrict
 from tests.unit.gateway.test_stays import CARE, DELIRIUM, RECODED, RECODING, STAY, TELLING, icd
 from tests.unit.gateway.test_upstream_consents import to
@@ -91,6 +98,46 @@ async def test_the_copy_follows_the_stay_and_its_diagnoses(vault: VaultPlace) ->
     assert [bool(one.labels) for one in index.entries if one.original] == [True]
     await vault.take(TELLING | {"status": "onleave"})
     assert [one["status"] for one in await stays(vault)] == ["onleave"]
+
+
+async def erase(vault: VaultPlace, folder: Path, name: str) -> None:
+    """Request, accept and carry out the erasure of the record with this id."""
+    store, chain, ledger = vault.hospital.ward.vault, vault.hospital.ward.chain, vault.hospital.ledger
+    letter = EraseLetter.of(PID, [one.ref(x.index) for one, x in last_versions(store.chart(PID)) if x.fhir_id == name])
+    await ledger.submit(letter.request("custodian"))
+    run = trio.from_thread.run
+    decider = ErasureDecider(
+        store,
+        ErasurePlans(folder / "erasures", Tables(folder / "office.db", CUSTODIAN)),
+        lambda x: run(ledger.submit, *x),
+        lambda x: run(ledger.erasures, x),
+    )
+    await trio.to_thread.run_sync(decider.accept, letter, (), None)
+    assert not decider.remaining_copies(letter)
+    chain.tick()
+    for erasure in await ledger.erasures(PID):
+        order = make_order(store, CUSTODIAN.box, chain.chain, erasure)
+        list(erase_in_vault(order, store, CUSTODIAN, Patient(PID, PATIENT_BOX.public)))
+
+
+async def test_erasing_a_stay_destroys_the_copies_of_all_its_versions(vault: VaultPlace, tmp_path: Path) -> None:
+    await vault.take(TELLING | {"status": "finished"})
+    store = vault.hospital.ward.vault
+    objects = [x.object for one in store.chart(PID) for x in one.entries if x.resource_type == "Encounter"]
+    assert len(objects) == 4 and await stays(vault)
+    await erase(vault, tmp_path, "stay")
+    await vault.take(record("Flag/later"))
+    assert not any(map(store.store.has, objects)) and not await stays(vault)
+    assert not [x for one in store.chart(PID) for x in one.entries if x.resource_type == "Encounter"]
+
+
+async def test_erasing_a_diagnosis_leaves_the_stay_on_its_ward(vault: VaultPlace, tmp_path: Path) -> None:
+    second = STAY | {"id": "second"}
+    await vault.take(second | {"reasonReference": [to("Condition/virus")]}, record("Condition/virus", code=icd("B20")))
+    await erase(vault, tmp_path, "virus")
+    await vault.take(record("Flag/later", encounter=to("Encounter/second")))
+    assert await stays(vault, "&_id=second") == [second]
+    assert (await vault.ask("GET", "Flag/later?patient=ann")).status_code == 200
 
 
 @pytest.mark.parametrize("kind", ["encounter", "record"])

@@ -40,7 +40,10 @@ TELLING = STAY | {
     "diagnosis": [{"condition": to("Condition/delirium"), "rank": 1}, APPENDIX | {"rank": 2}],
     "contained": [{"resourceType": "Condition", "id": "inner", "code": icd("F10.2")}],
     "reasonReference": [to("#inner")],
-    "extension": [{"url": "urn:main", "valueReference": to("Condition/delirium")}],
+    "extension": [
+        {"url": "urn:main", "valueReference": to("Condition/delirium")},
+        {"url": "urn:admitting", "valueCodeableConcept": icd("F05.9")},
+    ],
 }
 RECODING = [{"op": "replace", "path": "/reasonCode/0", "value": icd("K35.2")}]
 RECODED = TELLING | {"status": "finished", "reasonCode": [icd("K35.2"), icd("F05.9")]}
