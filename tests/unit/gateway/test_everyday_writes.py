@@ -71,7 +71,7 @@ async def test_a_patch_is_checked_and_stored_like_an_update(place):
     assert stored(place, "Observation/pulse")["status"] == "cancelled"
 
 
-async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
+async def test_a_conditional_update_needs_one_match_and_no_hidden_one(place):
     virus = numbered("Observation", "7", id="virus", **HIDDEN)
     place.patient("ann")
     place.consent("ann")
@@ -85,7 +85,7 @@ async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
         nursery.start_soon(put)
     place.behind.put(virus | ANN)
     await put()
-    assert (sorted(statuses), stored(place, "Observation/virus")) == ([200, 200, 201], virus | ANN)
+    assert (sorted(statuses), stored(place, "Observation/virus")) == ([200, 201, 409], virus | ANN)
     assert (await send(place, "PUT", path, result | {"id": "other"})).status_code == 400
     assert (await send(place, "PUT", "Observation?identifier=8", result | HIV)).status_code == 403
     for query in ("", "identifier=", "identifier=7&_count=1", "identifier=7&encounter.status=finished", "colour=red"):
