@@ -13,6 +13,9 @@ from p2pledger.primitives.errors import InvalidInput
 PAGE = Path("bench/NEWEST.md")
 BEGIN = "<!-- `python -m bench publish` writes the newest run of `{}` from here -->\n"
 END = "<!-- to here -->\n"
+SCENARIOS = ("standard", "alternating", "pairs", "degraded", "release")
+EMPTY_PAGE = "# Latest benchmark results\n" + "".join(f"\n## {one}\n\n{BEGIN.format(one)}{END}" for one in SCENARIOS)
+"""Git does not track the page, so the first run that is published starts from this."""
 ENVIRONMENT_SHOWN = (
     "rules",
     "native_code",
@@ -37,7 +40,7 @@ def publish(folder: Path, root: Path) -> Path:
     if any(one.is_simulated for one in results.points):
         raise InvalidInput(f"{folder} holds simulated results, but {PAGE} is for measured ones")
     mark = BEGIN.format(results.scenario)
-    before, begin, rest = page.read_text().partition(mark)
+    before, begin, rest = (page.read_text() if page.exists() else EMPTY_PAGE).partition(mark)
     _, end, after = rest.partition(END)
     if not begin or not end:
         raise InvalidInput(f"{page} lacks the lines {mark.strip()!r} and {END.strip()!r} that enclose the figures")

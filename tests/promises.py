@@ -1,7 +1,7 @@
 """Which tests show which promise, read from the tests themselves: `python -m tests.promises` prints the table.
 
 A test counts for a row when its name or its docstring, or the docstring of its module, cites it (F-08). What is
-promised and what is missing stands in tests/promises.toml; docs/architecture.md lists what is missing for readers.
+promised and what is missing stands in tests/promises.toml.
 """
 
 import ast

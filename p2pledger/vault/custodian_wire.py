@@ -395,7 +395,7 @@ class KeepSlip(Record, frozen=True, tag=46):
 
 
 class PrepareOpening(Record, frozen=True, tag=25):
-    """Prepare the entry that a staff member signs to open an emergency summary offline. Reply: PreparedReply.
+    """Prepare the entry that a staff member signs to open an emergency note offline. Reply: PreparedReply.
 
     Fails with E_ROLE if the person may not break the glass, E_NOT_FOUND if the patient has no summary, and
     E_OFFLINE_UNANCHORED if the opening could never be logged.
@@ -407,7 +407,7 @@ class PrepareOpening(Record, frozen=True, tag=25):
 
 
 class OpenSummary(Record, frozen=True, tag=26):
-    """Open an emergency summary while the chain is down, after storing the reader's signed journal entry.
+    """Open an emergency note while the chain is down, after storing the reader's signed journal entry.
 
     Reply: SummaryReply.
     """
@@ -420,7 +420,7 @@ class OpenSummary(Record, frozen=True, tag=26):
 
 
 class ShowSummary(Record, frozen=True, tag=27):
-    """Fetch the emergency summary for an emergency access that the chain has allowed. Reply: SummaryReply."""
+    """Fetch the emergency note for an emergency access that the chain has allowed. Reply: SummaryReply."""
 
     access_id: Bytes16
     reader: AccountKey
@@ -742,14 +742,14 @@ class SlipsReply(Record, frozen=True, tag=42):
 
 
 class PreparedReply(Record, frozen=True, tag=43):
-    """The journal entry that a staff member must sign to open an emergency summary offline."""
+    """The journal entry that a staff member must sign to open an emergency note offline."""
 
     opening: OfflineOpening
     salt: Bytes32
 
 
 class SummaryReply(Record, frozen=True, tag=44):
-    """A patient's decrypted emergency summary."""
+    """A patient's decrypted emergency note."""
 
     content: bytes
     """The summary as the patient wrote it."""

@@ -80,7 +80,7 @@ class BirthDate(Record, frozen=True, tag=384):
 
 
 class KeepEmergencyNote(Record, frozen=True, tag=256):
-    """Store the calling patient's emergency summary in place of her earlier one. Reply: Done, once it is durable."""
+    """Store the calling patient's emergency note in place of her earlier one. Reply: Done, once it is durable."""
 
     pid: Bytes16
     capsule: bytes
@@ -88,7 +88,7 @@ class KeepEmergencyNote(Record, frozen=True, tag=256):
 
 
 class ReadEmergencyNote(Record, frozen=True, tag=257):
-    """Fetch the emergency summary of the patient for whom the calling reader has broken the glass.
+    """Fetch the emergency note of the patient for whom the calling reader has broken the glass.
 
     For gateways and partners. Reply: EmergencyNote. Fails with E_ROLE unless the chain allows this access.
     """
@@ -97,7 +97,7 @@ class ReadEmergencyNote(Record, frozen=True, tag=257):
 
 
 class EmergencyNote(Record, frozen=True, tag=257):
-    """A patient's emergency summary, and when she wrote it. The content is empty if she has left none."""
+    """A patient's emergency note, and when she wrote it. The content is empty if she has left none."""
 
     content: bytes = b""
     made_ms: Millis = Millis(0)

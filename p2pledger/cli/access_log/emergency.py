@@ -1,4 +1,4 @@
-"""`p2pledger access emergency`: read a patient's emergency summary while the ledger is down, and log it afterwards."""
+"""`p2pledger access emergency`: read a patient's emergency note while the ledger is down, and log it afterwards."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,22 +21,20 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def emergency() -> None:
-    """Read emergency summaries while the ledger is unreachable.
+    """Read emergency notes while the ledger is unreachable.
 
-    A patient encrypts a summary for one organisation ('seal'), which keeps it ('store'). In an emergency, staff decrypt
+    A patient encrypts a note for one organisation ('seal'), which keeps it ('store'). In an emergency, staff decrypt
     it without the ledger ('open'). The organisation must then log the opening on the chain within a day ('anchor').
     """
 
 
 @emergency.command("seal")
 @click.argument("summary", type=FILE)
-@click.option("--for", "recipient", required=True, metavar="ORGANISATION", help="The member that may open the summary.")
-@click.option(
-    "--to", "target", type=FILE, required=True, help="Write the capsule (the encrypted summary) to this file."
-)
+@click.option("--for", "recipient", required=True, metavar="ORGANISATION", help="The member that may open the note.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the capsule (the encrypted note) to this file.")
 @with_connection
 def seal(connection: Connection, summary: Path, recipient: str, target: Path) -> None:
-    """As a patient, sign your emergency SUMMARY and encrypt it for one organisation.
+    """As a patient, sign the emergency note in the file SUMMARY, and encrypt it for one organisation.
 
     Give the encrypted file to that organisation.
     """
@@ -62,7 +60,7 @@ def seal(connection: Connection, summary: Path, recipient: str, target: Path) ->
 @click.argument("file", type=FILE)
 @with_connection
 def store(connection: Connection, file: Path) -> None:
-    """Store a patient's encrypted emergency summary FILE in the custodian's database.
+    """Store a patient's encrypted emergency note FILE in the custodian's database.
 
     The command first checks the patient's key on the chain.
     """
@@ -85,11 +83,11 @@ def store(connection: Connection, file: Path) -> None:
 @emergency.command("open")
 @click.argument("pid", type=Hex(16))
 @click.option(
-    "--reason", required=True, help="Why you are opening the summary. The patient and the reviewer will read this."
+    "--reason", required=True, help="Why you are opening the note. The patient and the reviewer will read this."
 )
 @with_connection
 def open_(connection: Connection, pid: bytes, reason: str) -> None:
-    """Print a patient's emergency summary without contacting the ledger.
+    """Print a patient's emergency note without contacting the ledger.
 
     The opening is first recorded in the journal. If the ledger is reachable, break the glass instead, with
     'record ask --purpose BTG'. Exits with status 4 if an earlier opening is more than a day old and has not been logged
@@ -119,7 +117,7 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
 @emergency.command("anchor")
 @with_connection
 def anchor(connection: Connection) -> None:
-    """Log all new openings of emergency summaries on the chain.
+    """Log all new openings of emergency notes on the chain.
 
     Patients can then see them, and they await review.
     """
@@ -134,7 +132,7 @@ def anchor(connection: Connection) -> None:
 @emergency.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """List the emergency summaries that this organisation has opened.
+    """List the emergency notes that this organisation has opened.
 
     The list shows which openings are not logged on the chain yet. One that was made while the database was down has
     the id of its machine's own sequence.

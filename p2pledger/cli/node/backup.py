@@ -24,7 +24,7 @@ from p2pledger.primitives.errors import StoreError
 def backup(session: CommandContext, folder: Path, mib_per_s: int, without_database: bool) -> None:
     """Back up this home and its stores while the node runs, and verify the copy.
 
-    The backup contains the home's keys, so protect it as you protect them. It has the custodian service's
+    The backup contains the home's keys, so protect it as you protect them. It has the vault service's
     database, also if that is on a server, but not the vault; 'member backup' backs up both. If the backup lacks log
     lines, it is kept, but the exit status is 1.
 

@@ -160,7 +160,7 @@ def check(session: CommandContext, folder: Path | None, staff: Path | None, over
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @with_session
 def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None:
-    """Store patients' consent CARDS with the custodian service, which presents them on behalf of staff."""
+    """Store patients' consent CARDS with the vault service, which presents them on behalf of staff."""
     import trio
 
     from p2pledger.cli.consents.signing import read_card

@@ -36,7 +36,7 @@ def store() -> None:
 @store.command()
 @click.option("--prefix", default="p2pledger", show_default=True, help="The start of the roles' and schemas' names.")
 def roles(prefix: str) -> None:
-    """Print the SQL that gives the custodian service and the gateways a PostgreSQL role and schema each.
+    """Print the SQL that gives the vault service and the gateways a PostgreSQL role and schema each.
 
     Neither role can read the other's schema. The database's administrator runs the SQL once, such as by piping
     it into psql.

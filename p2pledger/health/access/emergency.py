@@ -42,7 +42,7 @@ class OfflineOpening(Record, frozen=True):
     capsule: Bytes32
     """The hash of the encrypted emergency summary that was opened."""
     opened_ms: Millis
-    """When the emergency summary was opened, by the organisation's own clock."""
+    """When the emergency note was opened, by the organisation's own clock."""
     reader: AccountKey
     """The key of the person who opened the emergency summary."""
     reason_commit: Bytes32
@@ -76,7 +76,7 @@ class EmergencyAnchor(Record, frozen=True, tag=37):
 
 
 class EmergencyAnchored(Record, frozen=True, tag=37):
-    """An emergency summary that was opened offline has now been recorded on the ledger."""
+    """An emergency note that was opened offline has now been recorded on the ledger."""
 
     access_id: Bytes16
     pid: Bytes16
@@ -86,7 +86,7 @@ class EmergencyAnchored(Record, frozen=True, tag=37):
     sequence: U64
     """The number of the new entry in the patient's access log."""
     opened_ms: Millis
-    """When the emergency summary was opened, by the organisation's own clock."""
+    """When the emergency note was opened, by the organisation's own clock."""
     is_late: bool
     """Whether the opening reached the chain more than a day after it happened."""
 

@@ -15,9 +15,9 @@ from tests.unit.bench.points import point
 BEGIN = ANY_BEGIN.format("steady")
 
 
-def run_in(folder: Path) -> Path:
+def run_in(folder: Path, scenario: str = "steady") -> Path:
     results = Results(
-        "steady",
+        scenario,
         "Peak",
         [point(ran_dry=True, fail_reasons={"refused": 9})],
         ["etcd: not there"],
@@ -68,7 +68,9 @@ def test_a_page_without_the_marks_is_left_alone(tmp_path: Path, page: str) -> No
     assert (root / PAGE).read_text() == page
 
 
-def test_the_manual_has_the_marks() -> None:
-    text = (Path(__file__).parents[3] / PAGE).read_text()
-    for scenario in ("standard", "pairs", "release"):
-        assert END in text.partition(ANY_BEGIN.format(scenario))[2]
+def test_a_checkout_without_the_page_gets_one_that_keeps_each_scenario(tmp_path: Path) -> None:
+    (tmp_path / PAGE).parent.mkdir()
+    scenarios = ("standard", "pairs", "release")
+    for scenario in scenarios:
+        publish(run_in(tmp_path / scenario, scenario), tmp_path)
+    assert all(f"bench run {scenario} --seed 7" in (tmp_path / PAGE).read_text() for scenario in scenarios)
