@@ -84,9 +84,17 @@ class Fabricator(Adversary):
         true = wire.parse_message(body)
         if self.awaited is not None:
             return self._while_eclipsing(target, true) or [body]
-        lies = [self._told(target, *lie) for lie in self._lies_before(true, target)]
+        drawn = self._lies_before(true, target)
+        lies = [self._told(target, *lie) for lie in drawn]
         if not lies:
             return [body]
+        if sum(isinstance(lie, wire.BatchPush) for lie, _ in drawn) > 1:
+            # A liar's share of the pool is small, so the receiver keeps these batches only once a proposal names them.
+            *batches, proposal = lies
+            for batch in batches:
+                self.world.carry(self.node.index, target, batch, after=_SEQUEL_MS)
+            self.world.carry(self.node.index, target, body, after=4 * _SEQUEL_MS)
+            return [proposal]
         self.world.carry(self.node.index, target, body, after=_HEAD_START_MS)
         return [self._data.relayed(lie) if self.chance.random() < 0.06 else lie for lie in lies]
 

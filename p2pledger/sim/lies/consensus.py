@@ -42,8 +42,13 @@ class ConsensusLies:
 
     def before(self, true: Signed | Certificate) -> list[tuple[Signed | Certificate, str]]:
         """Return the lies to send ahead of a true message, while the receiver still has a use for one."""
-        rate = _LIES.get(type(true.message if isinstance(true, Signed) else true), _LIES_PER_VOTE)
-        return [self.about(true) for _ in range(int(rate + self._chance.random()))]
+        message = true.message if isinstance(true, Signed) else true
+        rate = _LIES.get(type(message), _LIES_PER_VOTE)
+        lies = [self.about(true) for _ in range(int(rate + self._chance.random()))]
+        # This lie needs a view that prepared nothing, which is too rare an occasion to leave to chance.
+        if isinstance(message, NewView) and (stale := self.forgeries.with_lock_of_earlier_epoch(message)):
+            lies.insert(0, (stale, "a lock of an earlier epoch"))
+        return lies
 
     def about(self, true: Signed | Certificate) -> tuple[Signed | Certificate, str]:
         """Return an altered copy of a message, or a forgery for the same occasion."""

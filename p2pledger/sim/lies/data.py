@@ -100,12 +100,14 @@ class DataLies:
         if chance.random() < (0.7 if self.begins_epoch(true) else 0.12):
             count = chance.choice([1, 1, len(true.effects_roots) or 1, len(true.effects_roots) + 1])
             return _without_last_roots(true, count), [], "it withholds roots"
-        if chance.random() < 0.7 or not self.batches or any(key not in self.batches for key in true.batches):
+        is_oversized = self._is_judged_at_once(true) and chance.random() < 0.3
+        has_bodies = bool(self.batches) and all(key in self.batches for key in true.batches)
+        if not has_bodies or (not is_oversized and chance.random() < 0.7):
             header, words = self._lies.altered(true)
             return header, [], words
         known = list(self.batches.values())
         extra = chance.choice([[chance.choice(known)], known[-1:], self._own_batches(known[-1].transactions, 1)])
-        extra = self._too_much() if chance.random() < 0.1 else extra
+        extra = self._too_much() if is_oversized else extra
         bodies = [*(self.batches[key] for key in true.batches), *extra]
         ids = {data: parse(data).id for batch in bodies for data in dict.fromkeys(batch.transactions)}
         header = replace(
@@ -115,6 +117,11 @@ class DataLies:
             unsettled=true.unsettled + sum(len(batch.transactions) for batch in extra),
         )
         return header, [wire.BatchPush(encode(batch)) for batch in extra], "it adds batches"
+
+    def _is_judged_at_once(self, header: Header) -> bool:
+        """Tell whether a block's parent was committed in this view, so that no earlier lie stands in its way."""
+        replica = self._lies.liar.replica()
+        return header.parent == replica.window.committed.hash and replica.committed > replica.base[0]
 
     def _too_much(self) -> list[Batch]:
         """Return valid batches that together exceed one of a block's limits."""

@@ -186,6 +186,16 @@ class Forgeries:
         headers = self._chain_to(certificate or lock, chance.randrange(4))
         return liar.signed(replace(liar.signed_again(message), certificate=certificate, headers=headers))
 
+    def with_lock_of_earlier_epoch(self, true: NewView) -> Signed | None:
+        """Claim a genuine lock of an earlier epoch in our own NEW-VIEW, if one outranks all the true claims."""
+        liar, locks = self._liar, self._of_earlier_epochs(true.view - 1)
+        if true.author != liar.me or not locks or (true.tip is not None and locks[-1].rank <= true.tip.rank):
+            return None
+        others = [claim for claim in true.claims if claim.author != liar.me][: len(true.claims) - 1]
+        own = SignedClaim(liar.me, _claim_of(locks[-1]), Signature(bytes(64)))
+        message = replace(true, claims=tuple(sorted([own, *others], key=lambda one: one.author)), headers=())
+        return liar.signed(replace(liar.signed_again(message), certificate=locks[-1]))
+
     def _chain_to(self, certificate: Certificate, most: int) -> tuple[Header, ...]:
         chain: list[Header] = []
         header = self.headers.get(certificate.block_hash)
