@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import (
     StoreError,
     Unavailable,
 )
+from p2pledger.records.reader import KeysUnavailable
 from p2pledger.store.errors import LockBusy
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
@@ -69,15 +70,17 @@ def fault_of(error: BaseException) -> Fault:
         case BaseExceptionGroup():
             return fault_of(error.exceptions[0])
         case Refused() | Rejected():
+            if error.code is Code.E_INTERNAL:  # A service that has failed has not said that the patient refuses.
+                return NO_SERVICE
             if error.code in (Code.E_BUSY, Code.E_QUOTA):
                 return BUSY if error.code is Code.E_BUSY else DENIED
             return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED, Code.E_STALE) else DENIED
         case StoreError() | LockBusy():
             return _LOCKED if isinstance(error, LockBusy) else NO_STORE
+        case ProofError() | KeysUnavailable():
+            return NO_LEDGER
         case Unavailable() | PeerFault():
             return NO_SERVICE
-        case ProofError():
-            return NO_LEDGER
         case InvalidInput():
             return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
     return INTERNAL_ERROR

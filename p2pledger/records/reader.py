@@ -466,6 +466,10 @@ class _Opening:
             yield ValidatorFailure(names.get(validator, validator.hex()), reason)
 
 
+class KeysUnavailable(Unavailable):
+    """Too few validators have sent key shares, although the vault has answered."""
+
+
 def _too_few(heard: ShareReplies, opening: _Opening, blamed: Sequence[ValidatorFailure], epochs: Epochs) -> Exception:
     """Return the error for too few shares: a refusal that more than f nodes agree on, or else each node's failure."""
     names = epochs.names
@@ -476,7 +480,7 @@ def _too_few(heard: ShareReplies, opening: _Opening, blamed: Sequence[ValidatorF
         if count > epochs.faulty_max and code not in _NOT_A_RULE:
             return Rejected(code, f"{counted(count, 'validator refuses', 'validators refuse')}; {said}")
     threshold = opening.threshold
-    return Unavailable(
+    return KeysUnavailable(
         f"E_UNAVAILABLE: {counted(opening.good, 'validator')} sent good shares, {threshold} are needed; {said}"
     )
 
