@@ -13,6 +13,7 @@ from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
+from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, Rejected
@@ -77,10 +78,14 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
 
     Raise RequestError for an unusable purpose, or if emergency access lacks a reason or a recent second factor.
     """
+
+    async def current_reader() -> Reader:
+        return (await directory.member(query.caller)).reader
+
     if query.cosigner is not None:  # `second_signature.requester_of` takes a colleague out of the query.
         raise RequestError(NO_SECOND_SIGNATURE)
     if query.named_purpose != "BTG" or not member.reader.may_break_glass:
-        return query.as_requester(member, for_ms)
+        return query.as_requester(member, for_ms, current_reader)
     if not query.reason or len(query.reason) > _REASON_MAX:
         raise RequestError(_NO_REASON)
     if not has_fresh_factor(query.caller, query.now_ms):
@@ -96,6 +101,7 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         is_waiting=member.is_waiting,
         caller=query.caller,
         queued=member.queued,
+        current_reader=current_reader,
     )
 
 

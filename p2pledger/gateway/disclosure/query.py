@@ -1,5 +1,6 @@
 """A reader's request, in a form that does not depend on where the records are stored."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import get_args
 
@@ -8,7 +9,7 @@ from p2pledger.gateway.disclosure.trail import Trail
 from p2pledger.gateway.errors import OVER_QUOTA
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.health.consent.evaluator import CLINICAL_ROLES
+from p2pledger.health.consent.evaluator import CLINICAL_ROLES, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import Fault, RequestError
@@ -71,7 +72,9 @@ class RecordQuery:
         """Return whether this is the parameter that `chart` was taken from."""
         return parameter == "patient" and self.chart is not None
 
-    def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
+    def as_requester(
+        self, member: Practitioner, for_ms: int, current_reader: Callable[[], Awaitable[Reader]] | None = None
+    ) -> Requester:
         """Return the identity and purpose for access requests.
 
         Raise RequestError for an unknown or forbidden purpose, or if the member has used up their quota of refusals.
@@ -94,4 +97,5 @@ class RecordQuery:
             caller=self.caller,
             queued=member.queued,
             is_over_quota=member.is_over_quota,
+            current_reader=current_reader,
         )

@@ -180,21 +180,6 @@ class Chart:
         except (Unavailable, PeerFault) as error:
             raise RequestError(NO_LEDGER) from error
 
-    async def is_suspended(self, requester: Requester, request: AccessRequest) -> bool:
-        """Return whether the node has suspended a reader during their request. Raises NO_LEDGER.
-
-        Only a judge without a copy has to ask, because it knows the reader as they were when the request began.
-        """
-        if not isinstance(self.judge.chain, AskedChain) or requester.queued is not None:
-            return False
-        try:
-            (check,) = await self.judge.chain.check([request], requester.applicant, self.setting.time_ms)
-        except (Unavailable, PeerFault) as error:
-            if requester.purpose == "BTG":  # An emergency must not depend on one more answer.
-                return False
-            raise RequestError(NO_LEDGER) from error
-        return check.code == Code.E_SUSPENDED
-
     def _has_policies(self, requester: Requester) -> bool:
         return self.judge.has_policies and requester.purpose != "BTG"
 

@@ -1,7 +1,7 @@
 """Describe the reader on whose behalf the gateway asks the chain for access."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
@@ -54,6 +54,8 @@ class Requester:
     is_over_quota: bool = False
     proxy: Identity | None = None
     """The guest's identity, if they may read for the patient whom the request names, and so need no consent."""
+    current_reader: Callable[[], Awaitable[Reader]] | None = field(default=None, compare=False)
+    """Looks up one of our own staff again. It raises the errors that a new request of theirs would get."""
 
     @property
     def is_proxy(self) -> bool:

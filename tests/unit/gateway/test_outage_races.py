@@ -1,10 +1,16 @@
 """Races that the privacy test has met by chance, and that are forced here."""
 
+from dataclasses import replace
+
 import pytest
 import trio
 
+from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.people.staff_readers import StaffReaders
+from p2pledger.health.identity.credentials import CredentialRevoke
+from p2pledger.vault.judge_wire import GetChartNames
+from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.consents import Consent
@@ -12,7 +18,7 @@ from tests.privacy.oracle.queries import Search
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Wait
+from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Suspend, Wait
 
 pytestmark = pytest.mark.slow
 _RESULTS = (
@@ -45,8 +51,8 @@ def test_a_departure_holds_if_the_journals_sender_is_the_first_to_hear_of_it(mon
         signed_in.append((staff, caller))
         return await member(staff, caller)
 
-    async def asking_like_the_sender(installation, change):
-        await apply(installation, change)
+    async def asking_like_the_sender(running, change):
+        await apply(running, change)
         if isinstance(change, Depart):
             await trio.sleep(1)
             await StaffReaders.is_waiting(*signed_in[0])
@@ -55,3 +61,34 @@ def test_a_departure_holds_if_the_journals_sender_is_the_first_to_hear_of_it(mon
     monkeypatch.setattr(Installation, "apply", asking_like_the_sender)
     steps = _SEARCH, Depart("dr-weber"), Wait(3), Fail("custodian"), Wait(2), _SEARCH
     assert [one.status for one in play(Case(_START, steps)).exchanges] == [200, 503]
+
+
+_WITHOUT_COPY = replace(_START, settings=replace(_START.settings, nodes_are_old=True))
+
+
+@pytest.mark.parametrize("loss", ["suspension", "revoked role"])
+def test_without_a_copy_a_reader_who_loses_their_rights_during_a_request_gets_nothing(monkeypatch, loss):
+    if loss == "revoked role":
+        monkeypatch.setattr(installation, "IdentitySuspend", lambda did: CredentialRevoke(did, "physician"))
+    steps = _SEARCH, Interrupted(_SEARCH, Suspend("dr-weber"), Fail("quorum"))
+    assert [one.status for one in play(Case(_WITHOUT_COPY, steps)).exchanges] == [200, 403]
+
+
+def test_without_a_copy_or_a_quorum_a_list_has_a_patient_whom_the_chain_lacks():
+    new = Record("Patient", "bob", "bob"), Record("Observation", "rec003x", "bob", day="2024-06-02")
+    charts = *_START.charts, Chart("bob", OURS, "bob", has_wallet=False)
+    start = State(replace(_WITHOUT_COPY.settings, is_enrolled=False), charts, (*_START.records, *new))
+    steps = _SEARCH, Fail("quorum"), replace(_SEARCH, query=Search("Observation", None))
+    assert play(Case(start, steps)).exchanges[-1].shown == [_RESULTS[0], new[1]]
+
+
+def test_an_internal_error_of_the_vault_service_does_not_look_like_a_refusal(monkeypatch):
+    answer = CustodianDispatcher.answer
+
+    async def failing_for_charts(service, caller, question):
+        if isinstance(question, GetChartNames):
+            raise KeyError("a bug")
+        return await answer(service, caller, question)
+
+    monkeypatch.setattr(CustodianDispatcher, "answer", failing_for_charts)
+    assert play(Case(_START, (_SEARCH,))).exchanges[0].status == 503
