@@ -26,6 +26,9 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "feed": 8,
     "stays": 8,
     "long-chart": 6,
+    "protection": 6,
+    "vault-feed": 3,
+    "vault-ways": 4,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

@@ -11,6 +11,7 @@ import trio
 from tests.privacy.harness import addresses, resources
 from tests.privacy.harness.client import CONDITIONS, Client
 from tests.privacy.harness.installation import Installation
+from tests.privacy.harness.trials import trial, with_vault_version
 from tests.privacy.harness.vault_ways import open_chart
 from tests.privacy.harness.web import Request, Response
 from tests.privacy.oracle import queries
@@ -236,15 +237,16 @@ class Conversation:
 
     async def _deliver(self, message: queries.Message) -> None:
         body, headers = self._body_of(message), dict(message.headers)
+        if self._installation.settings.in_vault(OURS):
+            body, headers = with_vault_version(self._installation, message.record, (body, headers))
         request = message.method, message.target, body
         if message.beside:
             other = _entry(*self._creating(queries.Create(message.beside)), {})
             request, headers = ("POST", "/", _transaction([_entry(*request, headers), other])), {}
         headers |= {"prefer": f"return={message.prefer}"} if message.prefer else {}
-        with self._installation.servers[OURS].trial(message.mishap) as effects:
-            async with trio.open_nursery() as nursery:
-                for _ in range(message.times):
-                    nursery.start_soon(self._send, *request, headers)
+        async with trial(self._installation, message) as effects, trio.open_nursery() as nursery:
+            for _ in range(message.times):
+                nursery.start_soon(self._send, *request, headers)
         self.effects = tuple(replace(one, sent=body if isinstance(body, dict) else {}) for one in effects)
 
     def _body_of(self, message: queries.Message) -> resources.Resource | list | None:
@@ -290,7 +292,10 @@ class Conversation:
 
     def _changing(self, query: queries.Update, record: Record) -> tuple[str, str, resources.Resource | list | None]:
         target = f"{record.type}?{_by_number(record.number)}" if query.is_conditional else self._served_as(record.name)
-        body = self._installation.resource(record)
+        body = self._installation.resource(replace(query.sent or record, version=record.version))
+        if query.sent and query.how == "json patch":
+            chart = f"{'&' if query.is_conditional else '?'}patient={record.chart}"
+            return "PATCH", target + chart, _json_patch(self._installation.resource(query.record), body)
         if query.how == "delete":
             return "DELETE", target, None
         if query.how == "json patch":
@@ -341,6 +346,12 @@ class Conversation:
 def _entry(method: str, target: str, body: object, headers: dict[str, str]) -> dict[str, object]:
     conditions = {CONDITIONS[name]: headers[name] for name in CONDITIONS if name in headers}
     return {"request": {"method": method, "url": target, **conditions}} | ({"resource": body} if body else {})
+
+
+def _json_patch(old: resources.Resource, new: resources.Resource) -> list[dict[str, object]]:
+    changed = (name for name in new if name != "meta" and new[name] != old.get(name))
+    removals = [{"op": "remove", "path": f"/{name}"} for name in old if name not in new]
+    return [*removals, *({"op": "add", "path": f"/{name}", "value": new[name]} for name in changed)]
 
 
 def _transaction(entries: list[dict[str, object]]) -> resources.Resource:

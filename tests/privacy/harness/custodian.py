@@ -160,8 +160,8 @@ class Custodian:
         bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in resources]}
         await self.client.take_in(json.dumps(bundle).encode(), [(chart, self.pid(chart))])
 
-    async def revise(self, chart: str, resource: Resource, earlier: RecordRef) -> None:
-        await self.client.revise(json.dumps(resource).encode(), (chart, self.pid(chart)), earlier)
+    async def revise(self, chart: str, resource: Resource, earlier: RecordRef) -> RecordRef:
+        return (await self.client.revise(json.dumps(resource).encode(), (chart, self.pid(chart)), earlier)).ref
 
     def stored(self, chart: str) -> list[tuple[str, RecordRef]]:
         """Return the id and the place of each version in a patient's vault."""

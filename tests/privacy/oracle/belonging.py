@@ -20,12 +20,18 @@ def wholes(record: Record, current: Mapping[str, Record], is_hidden: Callable[[R
     """Return the hidden records that a record exists for, or none if it also serves a visible one."""
     found, reached = [], [record]
     for part in reached:
-        users = [one for one in current.values() if part.name in one.targets("", *_PARTS.get(part.type, ()))]
+        users = [one for one in current.values() if _is_part_of(part, one)]
         if not users:
             return []
         found += filter(is_hidden, users)
         reached += (one for one in users if not is_hidden(one) and one not in reached)
     return found
+
+
+def _is_part_of(part: Record, whole: Record) -> bool:
+    if (part.type, whole.type) == ("Condition", "Encounter"):
+        return part.name in whole.targets("reasonReference")
+    return part.name in whole.targets("", *_PARTS.get(part.type, ()))
 
 
 def orders(record: Record, current: Mapping[str, Record]) -> list[Record]:

@@ -176,6 +176,8 @@ class Update:
     new_links: tuple[Link, ...] = ()
     """References that no earlier version has. Only a put adds them, or a label."""
     new_label: str | None = None
+    sent: Record | None = None
+    """What a put or JSON patch makes of the record instead. Whatever protected the record must still hold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +200,10 @@ Mishap = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A write that is judged by what the upstream server stores. That is then undone, so the state stays the same."""
+    """A write that is judged by what is stored. That is then undone, so the state stays the same.
+
+    A vault cannot undo a create, so nothing searches its charts afterwards.
+    """
 
     method: str
     target: str

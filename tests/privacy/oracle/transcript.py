@@ -44,7 +44,7 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """What the upstream server has done to one record."""
+    """What the upstream server or the vault has done to one record."""
 
     name: str
     resource: dict[str, Any] | None

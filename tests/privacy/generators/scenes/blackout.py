@@ -57,7 +57,11 @@ def _refusals(stage: Stage, failure: Fail) -> None:
     stage.ask(DOCTOR, *map(_results, [*_REFUSING, "bob"]))
     for chart, refuse in zip(_REFUSING, stage.refusals(), strict=True):
         refuse(chart)
-    stage.do(A_SECOND, failure, A_SECOND)
+    stage.do(A_SECOND)
+    if failure.outage == "custodian" and failure.also:  # First the copy is still live, and only the names are old.
+        stage.do(Fail("custodian"))
+        stage.ask(DOCTOR, *map(_results, [*_REFUSING, "bob"]))
+    stage.do(failure, A_SECOND)
     for chart in (*_REFUSING, "bob"):
         stage.ask(DOCTOR, _results(chart), Read(stage.random.choice(stage.all("Observation", chart)).name))
         if "custodian" not in stage.script.state.outages:

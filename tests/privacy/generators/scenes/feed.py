@@ -6,13 +6,21 @@ from dataclasses import replace
 from random import Random
 from typing import get_args
 
+from tests.privacy.generators.scenes.messages import (
+    FIRST,
+    delete,
+    focus,
+    limited_writers,
+    numbered,
+    patch,
+    put,
+    repeats,
+)
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.queries import Message, Mishap, Search
-from tests.privacy.oracle.readers import Caller, Scope, patient_herself
-from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, OURS, Link, Record
+from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
-_FIRST, _NO_META = (("if-match", 'W/"1"'),), {"meta": {}}
 _OUTAGES = ("incomplete", "lookups", "quorum", "custodian", "disk")
 
 
@@ -28,7 +36,7 @@ def generate(random: Random, seed: int) -> Stage:
         sent = [*table[chart], *[messages[chart].misfiled()] * is_source]
         stage.ask(writer, *(_enveloped(stage, one) for one in sent), Search("Observation", chart))
     sound = [one for one in table["ann"] if not one.flaw]
-    for writer in _limited_writers():
+    for writer in limited_writers():
         stage.ask(writer, *random.sample(sound, 2), *messages["ann"].of_each_action())
     for mishap in get_args(Mishap):
         for message in (sound[0], messages["ann"].correction()):
@@ -44,15 +52,6 @@ def generate(random: Random, seed: int) -> Stage:
     return stage
 
 
-def _limited_writers() -> Iterator[Caller]:
-    yield patient_herself("ann")
-    yield replace(DOCTOR, patient="eva")
-    for writer, context in ((DOCTOR, "user"), (PROGRAM, "system")):
-        yield from (replace(writer, scopes=(Scope(context, actions=one),)) for one in ("crs", "rus"))
-        yield replace(writer, scopes=(Scope(context, actions="rs"), Scope(context, "Observation", "cud", "laboratory")))
-    yield replace(PROGRAM, scopes=(Scope("system", actions="cu"),))
-
-
 def _enveloped(stage: Stage, message: Message) -> Message:
     if message.method != "PATCH" and message.times == 1 and stage.random.random() < 0.3:
         return replace(message, beside=replace(stage.all("Observation", "ann")[1], id="rec999x", chart="eva"))
@@ -64,36 +63,6 @@ def _admission(stage: Stage) -> Message:
     body = {"resourceType": "Patient", "id": "zoe", "meta": {}, "identifier": [{"system": NUMBERS, "value": "zoe"}]}
     result = replace(stage.new("Observation", "eva"), chart="zoe")
     return Message("PUT", "Patient/zoe", Record("Patient", "zoe", "zoe"), "c", json.dumps(body), beside=result)
-
-
-def _numbered(record: Record) -> str:
-    return f"identifier={CHART_NUMBERS if record.type == 'Patient' else NUMBERS}|{record.number}"
-
-
-def _focus(target: str) -> str:
-    return json.dumps({"focus": [{"reference": target}]})
-
-
-def _put(old: Record, edits: dict | None = None, sent: Record | None = None, **more: object) -> Message:
-    """Return an update. Unless the edits say otherwise, the body has neither a version nor a security label."""
-    new = replace(sent or old, version=2)
-    touched = (old.name, *(one for one in new.targets() if one not in old.targets()))
-    return Message("PUT", old.name, new, "u", json.dumps(_NO_META | (edits or {})), touched, **more)
-
-
-def _patch(old: Record, *operations: dict, **more: object) -> Message:
-    edits = json.dumps([*operations, {"op": "add", "path": "/language", "value": "de"}])
-    return Message("PATCH", old.name, old, "u", edits, (old.name,), **more)
-
-
-def _delete(old: Record, flaw: str = "") -> Message:
-    return Message("DELETE", old.name, old, "d", touches=(old.name,), flaw=flaw, reads=True)
-
-
-def _repeats(old: Record) -> Iterator[Message]:
-    said, condition = (old, "c", '{"id": null}', (old.name,)), _numbered(old)
-    yield Message("POST", old.type, *said, headers=(("if-none-exist", condition),), is_repeat=True)
-    yield replace(Message("PUT", f"{old.type}?{condition}", *said, is_repeat=True), action="u")
 
 
 class _Messages:
@@ -119,38 +88,38 @@ class _Messages:
         yield from self._updates()
         yield from self._flawed()
         for old in (self._plain, self._labelled, self._patient):
-            yield from _repeats(old)
-        by_range = f"date=ge2020&{_numbered(self._labelled)}"
-        yield replace(next(_repeats(self._labelled)), headers=(("if-none-exist", by_range),))
-        yield _delete(self._free)
-        yield from (_delete(one, "a deletion that exposes others") for one in (self._labelled, self._heir))
+            yield from repeats(old)
+        by_range = f"date=ge2020&{numbered(self._labelled)}"
+        yield replace(next(repeats(self._labelled)), headers=(("if-none-exist", by_range),))
+        yield delete(self._free)
+        yield from (delete(one, "a deletion that exposes others") for one in (self._labelled, self._heir))
 
     def correction(self) -> Message:
-        return _put(self._plain)
+        return put(self._plain)
 
     def of_each_action(self) -> Iterator[Message]:
         """Yield writes that a scope for laboratory results does not cover, before or after the change."""
-        yield from (self._post(), _patch(self._plain), _delete(self._plain), *_repeats(self._plain))
-        yield _put(self._plain, sent=replace(self._plain, category="laboratory"))
-        yield _put(self._free, sent=replace(self._free, category="vital-signs"))
-        yield _put(self._place)
+        yield from (self._post(), patch(self._plain), delete(self._plain), *repeats(self._plain))
+        yield put(self._plain, sent=replace(self._plain, category="laboratory"))
+        yield put(self._free, sent=replace(self._free, category="vital-signs"))
+        yield put(self._place)
 
     def needing_lookups(self) -> Iterator[Message]:
-        yield from _repeats(self._plain)
-        yield _put(self._heir, sent=replace(self._heir, links=()), source_keeps=('"PSY"',))
-        yield _delete(self._heir, "a deletion that exposes others")
+        yield from repeats(self._plain)
+        yield put(self._heir, sent=replace(self._heir, links=()), source_keeps=('"PSY"',))
+        yield delete(self._heir, "a deletion that exposes others")
 
     def _post(self, *links: Link, **more: object) -> Message:
         new = replace(self._new, links=links)
         return Message("POST", new.type, new, "c", **{"touches": tuple(new.targets())} | more)
 
     def _creates(self) -> Iterator[Message]:
-        hidden, condition = self._labelled, _numbered(self._new)
+        hidden, condition = self._labelled, numbered(self._new)
         yield self._post()
         yield self._post(edits=json.dumps({"id": hidden.id}))
         yield from (self._post(Link("focus", hidden.name, by)) for by in ("id", "number", "url", "version"))
         yield self._post(Link("extension", hidden.name))
-        yield self._post(edits=_focus(f"Observation?{_numbered(hidden)}"), touches=(hidden.name,), keeps=(hidden.name,))
+        yield self._post(edits=focus(f"Observation?{numbered(hidden)}"), touches=(hidden.name,), keeps=(hidden.name,))
         yield self._post(headers=(("if-none-exist", condition),), times=2, touches=(self._free.name,))
         yield replace(self._post(touches=(self._free.name,)), method="PUT", target=f"Observation?{condition}")
         letter = replace(self._letter, links=(Link("file", self._file.name),))
@@ -158,42 +127,42 @@ class _Messages:
 
     def _updates(self) -> Iterator[Message]:
         plain, labelled, label = self._plain, self._labelled, ('"PSY"',)
-        yield from (_put(labelled, keeps=label, headers=one) for one in ((), _FIRST))
-        yield _put(labelled, {"meta": {"versionId": "7"}}, keeps=label, headers=_FIRST)
-        yield replace(_put(labelled, keeps=label), target=f"Observation?{_numbered(labelled)}")
-        yield _put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
-        yield _put(self._coded, sent=replace(self._coded, label=None), source_keeps=('"HIV"',))
-        yield _put(self._heir, sent=replace(self._heir, links=()), source_keeps=label)
-        yield _put(plain, sent=replace(plain, links=()), source_keeps=(self._stay.name,))
-        yield _put(plain, sent=replace(plain, links=(*plain.links, Link("focus", labelled.name))))
-        yield _put(self._stay, {"text": None}, replace(self._stay, links=()), source_keeps=(self._reason.name,))
-        yield _patch(labelled, keeps=label)
-        yield _patch(labelled, {"op": "remove", "path": "/meta/security"}, source_keeps=label)
-        yield _patch(labelled, {"op": "test", "path": "/status", "value": "final"}, reads=True)
+        yield from (put(labelled, keeps=label, headers=one) for one in ((), FIRST))
+        yield put(labelled, {"meta": {"versionId": "7"}}, keeps=label, headers=FIRST)
+        yield replace(put(labelled, keeps=label), target=f"Observation?{numbered(labelled)}")
+        yield put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
+        yield put(self._coded, sent=replace(self._coded, label=None), source_keeps=('"HIV"',))
+        yield put(self._heir, sent=replace(self._heir, links=()), source_keeps=label)
+        yield put(plain, sent=replace(plain, links=()), source_keeps=(self._stay.name,))
+        yield put(plain, sent=replace(plain, links=(*plain.links, Link("focus", labelled.name))))
+        yield put(self._stay, {"text": None}, replace(self._stay, links=()), source_keeps=(self._reason.name,))
+        yield patch(labelled, keeps=label)
+        yield patch(labelled, {"op": "remove", "path": "/meta/security"}, source_keeps=label)
+        yield patch(labelled, {"op": "test", "path": "/status", "value": "final"}, reads=True)
 
     def _flawed(self) -> Iterator[Message]:
         plain, other, stale = self._plain, {"reference": "Patient/eva"}, (("if-match", 'W/"0"'),)
-        yield _put(plain, {"subject": other}, flaw="another patient")
-        yield _patch(plain, {"op": "replace", "path": "/subject", "value": other}, flaw="another patient")
-        yield from (one(plain, headers=stale, flaw="an old version") for one in (_put, _patch))
-        yield _put(plain, {"meta": {"versionId": "0"}}, flaw="an old version")
-        yield _put(plain, {"id": self._labelled.id}, flaw="another id")
-        yield _put(plain, {"meta": {"tag": [{"code": "SUBSETTED"}]}}, flaw="only a part of the record")
-        yield _put(self._patient, {"link": [{"type": "replaces", "other": other}]}, flaw="a merge of its own")
+        yield put(plain, {"subject": other}, flaw="another patient")
+        yield patch(plain, {"op": "replace", "path": "/subject", "value": other}, flaw="another patient")
+        yield from (one(plain, headers=stale, flaw="an old version") for one in (put, patch))
+        yield put(plain, {"meta": {"versionId": "0"}}, flaw="an old version")
+        yield put(plain, {"id": self._labelled.id}, flaw="another id")
+        yield put(plain, {"meta": {"tag": [{"code": "SUBSETTED"}]}}, flaw="only a part of the record")
+        yield put(self._patient, {"link": [{"type": "replaces", "other": other}]}, flaw="a merge of its own")
         yield self._post(edits='{"subject": {"reference": "Patient/nobody"}}', flaw="an unknown patient")
         for target in ("urn:uuid:none", "Observation/none", f"Observation?identifier={NUMBERS}|none"):
-            yield self._post(edits=_focus(target), flaw="a reference to nothing")
-        elsewhere = f"{_numbered(self._new)}&patient=eva"
+            yield self._post(edits=focus(target), flaw="a reference to nothing")
+        elsewhere = f"{numbered(self._new)}&patient=eva"
         yield self._post(headers=(("if-none-exist", elsewhere),), flaw="a condition for another chart")
-        yield _put(self._secret, {"meta": {"versionId": "1"}}, flaw="a labelled place")
-        yield _put(self._drug, {"code": {"text": "aspirin"}}, flaw="a medicine that loses its label")
+        yield put(self._secret, {"meta": {"versionId": "1"}}, flaw="a labelled place")
+        yield put(self._drug, {"code": {"text": "aspirin"}}, flaw="a medicine that loses its label")
         inner = {"contained": [{"resourceType": "Observation", "id": "inner", "subject": other}]}
         yield self._post(edits=json.dumps(inner), flaw="two patients")
         yield self._post(headers=(("if-none-exist", f"identifier={NUMBERS}|other"),), flaw="an unmet condition")
-        yield replace(_put(plain, {"id": None}, flaw="several matches"), target="Observation?status=final")
+        yield replace(put(plain, {"id": None}, flaw="several matches"), target="Observation?status=final")
 
     def misfiled(self) -> Message:
         """Only for a source are other charts searched for the number."""
         plain = self._plain
-        moved = _put(plain, {"id": None}, replace(plain, chart="eva", links=()), flaw="a number from another chart")
-        return replace(moved, target=f"Observation?{_numbered(plain)}")
+        moved = put(plain, {"id": None}, replace(plain, chart="eva", links=()), flaw="a number from another chart")
+        return replace(moved, target=f"Observation?{numbered(plain)}")

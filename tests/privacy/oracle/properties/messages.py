@@ -1,4 +1,4 @@
-"""Judge a message by what the upstream server has stored: all of it or nothing, as sent, protected, and logged."""
+"""Judge a message by what was stored: all of it or nothing, as sent, protected, and logged."""
 
 import json
 from collections.abc import Iterator

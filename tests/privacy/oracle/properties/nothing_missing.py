@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from tests.privacy.oracle import outages, queries
-from tests.privacy.oracle.access import NO, YES
+from tests.privacy.oracle.access import EITHER, NO, YES, Access
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, OR_WARNING, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
@@ -33,6 +33,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         yield from _refusals(judge, exchange)
         yield from _withheld(judge, exchange)
         yield from _closed_by_merge(judge, exchange)
+        yield from _in_doubt(judge, exchange)
         yield from _lists(judge, exchange)
         yield from _summary(judge, exchange)
 
@@ -194,6 +195,25 @@ def _closed_by_merge(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         is_withheld = record.chart and judge.verdict(exchange, record) is NO and not views[-1].labels(record).possible
         if is_withheld and all(one.without_closing(record).may_see(caller, record, "s") is YES for one in views):
             yield _finding("withheld in silence", exchange, record)
+
+
+def _in_doubt(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A restriction may hide a record whose visit or author is unknown. The answer must then say that it lacks some."""
+    query, state = exchange.ask.query, exchange.state
+    is_plain = isinstance(query, queries.Search | queries.Everything) and not getattr(query, "join", None)
+    if not (is_plain and exchange.status == 200 and _lists_all(exchange)) or _has_warning(exchange):
+        return
+    if any(one.only for one in state.consents):  # A narrow permission withholds nothing: it only adds.
+        return
+    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and one.site == OURS):
+        origins = (one for one in record.links if one.element in ("encounter", "author") and one.by == "number")
+        unknown = [one for one in origins if one.target not in state.current]
+        if unknown and record not in exchange.shown and judge.verdict(exchange, record) is EITHER:
+            clear = replace(record, links=tuple(one for one in record.links if one not in unknown))
+            records = tuple(clear if one == record else one for one in state.records)
+            views = (Access(replace(one.state, records=records)) for one in judge.views(exchange))
+            if all(one.may_see(exchange.ask.caller, clear, "s") is YES for one in views):
+                yield _finding("withheld in silence", exchange, record)
 
 
 def _may_lack_a_source(exchange: Exchange) -> bool:

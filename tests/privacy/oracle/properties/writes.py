@@ -47,6 +47,9 @@ def _flaw(judge: Judge, exchange: Exchange) -> str | None:
 def _is_due(judge: Judge, exchange: Exchange) -> bool:
     """Clinical staff with a full token can file a result for anybody, and correct one that they may read."""
     query, caller, state = exchange.query, exchange.ask.caller, exchange.state
+    if getattr(query, "sent", None) and not state.outages:
+        views, stored = judge.views(exchange), state.current[query.record.name]
+        return all(one.is_source(caller) or one.may_see(caller, stored) is YES for one in views)
     if caller != Caller(caller.subject) or state.settings.mode != "overlay" or state.settings.vendor:
         return False
     if outages.may_fail(judge, exchange) or _flaw(judge, exchange) or caller.subject in state.over_quota:

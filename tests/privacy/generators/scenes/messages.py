@@ -1,0 +1,51 @@
+"""Build the messages that both feeds send."""
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+
+from tests.privacy.generators.scenes.stage import DOCTOR, PROGRAM
+from tests.privacy.oracle.queries import Message
+from tests.privacy.oracle.readers import Caller, Scope, patient_herself
+from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, Record
+
+FIRST, _NO_META = (("if-match", 'W/"1"'),), {"meta": {}}
+
+
+def limited_writers() -> Iterator[Caller]:
+    yield patient_herself("ann")
+    yield replace(DOCTOR, patient="eva")
+    for writer, context in ((DOCTOR, "user"), (PROGRAM, "system")):
+        yield from (replace(writer, scopes=(Scope(context, actions=one),)) for one in ("crs", "rus"))
+        yield replace(writer, scopes=(Scope(context, actions="rs"), Scope(context, "Observation", "cud", "laboratory")))
+    yield replace(PROGRAM, scopes=(Scope("system", actions="cu"),))
+
+
+def numbered(record: Record) -> str:
+    return f"identifier={CHART_NUMBERS if record.type == 'Patient' else NUMBERS}|{record.number}"
+
+
+def focus(target: str) -> str:
+    return json.dumps({"focus": [{"reference": target}]})
+
+
+def put(old: Record, edits: dict | None = None, sent: Record | None = None, **more: object) -> Message:
+    """Return an update. Unless the edits say otherwise, the body has neither a version nor a security label."""
+    new = replace(sent or old, version=2)
+    touched = (old.name, *(one for one in new.targets() if one not in old.targets()))
+    return Message("PUT", old.name, new, "u", json.dumps(_NO_META | (edits or {})), touched, **more)
+
+
+def patch(old: Record, *operations: dict, **more: object) -> Message:
+    edits = json.dumps([*operations, {"op": "add", "path": "/language", "value": "de"}])
+    return Message("PATCH", old.name, old, "u", edits, (old.name,), **more)
+
+
+def delete(old: Record, flaw: str = "") -> Message:
+    return Message("DELETE", old.name, old, "d", touches=(old.name,), flaw=flaw, reads=True)
+
+
+def repeats(old: Record) -> Iterator[Message]:
+    said, condition = (old, "c", '{"id": null}', (old.name,)), numbered(old)
+    yield Message("POST", old.type, *said, headers=(("if-none-exist", condition),), is_repeat=True)
+    yield replace(Message("PUT", f"{old.type}?{condition}", *said, is_repeat=True), action="u")
