@@ -262,6 +262,8 @@ class Manifest(Record, frozen=True):
 
     def entry(self, index: int) -> ManifestEntry:
         """Return the description of the record at `index`. Raises Rejected with E_ERASED or E_NOT_FOUND."""
+        if 0 <= index < len(self.entries) and self.entries[index].index == index:  # No earlier record was erased.
+            return self.entries[index]
         found = next((entry for entry in self.entries if entry.index == index), None)
         if found is not None:
             return found

@@ -172,6 +172,10 @@ class Vault:
         """
         yield from self._manifests(pid, [one for one in self.index.batches_of(pid) if one not in known])
 
+    def chart_version(self, pid: bytes) -> list[bytes]:
+        """Return hashes that change whenever a patient's manifests do, without decrypting any. Raises like `chart`."""
+        return [sha256(self.sealed_manifest(one)) for one in self.index.batches_of(pid) if self.has_batch(one)]
+
     def _manifests(self, pid: bytes, batches: Sequence[bytes]) -> Iterator[Manifest]:
         for batch_id in batches:
             try:

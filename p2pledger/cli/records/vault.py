@@ -61,6 +61,8 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
       p2pledger vault serve --instance b \\
           --listen 0.0.0.0:7433 --ops-listen 127.0.0.1:7434
     """
+    import gc
+
     import trio
 
     from p2pledger.cli.services.hospital import further_services
@@ -73,6 +75,8 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     node = OwnNode(home, lambda: own_node(home), wallet.account)
     ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
     further = {} if instance else further_services(connection, node, ours)
+    gc.freeze()  # Listing a long chart makes many objects without cycles, and each collection would scan all modules.
+    gc.set_threshold(10_000)
     trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen), further)
 
 

@@ -212,7 +212,7 @@ class ChartLists:
             [(height, other.pid) for height, other in held.merged],
             held.paper_only_for,
             (sorted(held.details), held.enforces_restrictions, held.is_deceased),
-            [card.dump() for one in identities for card in await self._cards.of(one.pid)],
+            [card.dump() for card in judge.cards],
             judge.patient.rule.openings,
             setting.default_policy,
             None if reader is None else (reader.did, reader.roles, reader.groups, reader.may_break_glass),
@@ -332,7 +332,7 @@ class ChartLists:
         available = {
             entry.ref: entry
             for entry in chart.entries
-            if str(entry.ref) not in withheld and not erased[entry.ref.batch_id].has(entry.ref.index)
+            if not (withheld and str(entry.ref) in withheld) and not erased[entry.ref.batch_id].has(entry.ref.index)
         }
         # A reduced copy goes with its original, as soon as that is superseded, withheld or erased.
         entries = (one for one in available.values() if one.original is None or one.original in available)

@@ -57,12 +57,12 @@ class ChartWholes:
 
     def of(self, pid: bytes, excluded: Whole) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
-        manifests = [*self._vault.chart(pid)]
-        version = excluded, {(one.batch_id, len(one.entries)) for one in manifests}
+        version = excluded, self._vault.chart_version(pid)
         with self._lock:
             known = self._charts.get(pid)
         if known is not None and known[0] == version:
             return known[1]
+        manifests = [*self._vault.chart(pid)]
         stored = [one for manifest in manifests for one in self._stored(manifest)]
         found = _wholes(stored, manifests, excluded)
         if not self._can_decrypt or all(one.is_readable for one in stored):  # A damaged record may be repaired.

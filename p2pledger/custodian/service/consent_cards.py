@@ -65,4 +65,9 @@ class Cards:
 
     async def names(self, pids: Iterable[bytes]) -> tuple[ActorOpening, ...]:
         """Return the readers' names on the consent cards of these identities. Raises StoreError."""
-        return tuple([card.actor for pid in pids for card in await self.of(pid) if card.actor is not None])
+        return names_on([card for pid in pids for card in await self.of(pid)])
+
+
+def names_on(cards: Iterable[ConsentCard]) -> tuple[ActorOpening, ...]:
+    """Return the readers' names on these consent cards."""
+    return tuple(card.actor for card in cards if card.actor is not None)

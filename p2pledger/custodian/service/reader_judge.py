@@ -15,7 +15,7 @@ from msgspec import structs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.deciding_state import NOBODY, asked_consents, copied_chain
 from p2pledger.custodian.ingest.exclusions import names_records
-from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.consent_cards import Cards, names_on
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.patient_reviews import ReviewRows
@@ -43,6 +43,7 @@ from p2pledger.judge.readers import Applicant, reader_with_key
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
+from p2pledger.wallet.consents import ConsentCard
 
 _SLICE = 32
 """Decisions that are made before other tasks get a turn."""
@@ -55,24 +56,28 @@ class ReaderJudge:
     ledger: LedgerClient
     patient: PatientJudge
     who: Applicant
+    cards: Sequence[ConsentCard]
+    """The consent cards of the patient and of her merged identities."""
 
     @staticmethod
     async def of(
         ledger: LedgerClient, cards: Cards, pid: bytes, account: AccountKey, colleague: AccountKey | None = None
     ) -> "ReaderJudge":
         """Load what decides. `colleague` will sign the reader's requests too."""
-        unconfirmed = await trio.to_thread.run_sync(_unconfirmed, cards.tables, pid)
+        unconfirmed, own_cards = await trio.to_thread.run_sync(_stored, cards.tables, pid)
         chain, now_ms = await copied_chain(ledger), ledger.time.now_ms()
         if chain is not None and _has_both(pid, account, chain.state):
             held, state = chain.consents(pid, unconfirmed, now_ms), cast(StateView, chain.state)
-            judge = PatientJudge.on_copy(chain, held, await cards.names(one.pid for one in held.identities), now_ms)
+            all_cards = own_cards + await _merged_cards(cards, held)
+            judge = PatientJudge.on_copy(chain, held, names_on(all_cards), now_ms)
         else:
             held = await asked_consents(ledger, pid, unconfirmed)
-            names = await cards.names(one.pid for one in held.identities)
-            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names, ledger)
+            all_cards = own_cards + await _merged_cards(cards, held)
+            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names_on(all_cards), ledger)
             state = await ReaderDirectory(lambda: ledger).rows_about(account)
         reader = reader_with_key(account, now_ms, state)
-        return ReaderJudge(ledger, judge, Applicant(account, None if isinstance(reader, Code) else reader, colleague))
+        who = Applicant(account, None if isinstance(reader, Code) else reader, colleague)
+        return ReaderJudge(ledger, judge, who, all_cards)
 
     @property
     def held(self) -> PatientConsents:
@@ -135,9 +140,15 @@ def _has_both(pid: bytes, account: AccountKey, state: StateView) -> bool:
     return has_patient and directory.key_owner(account, state) is not None
 
 
-def _unconfirmed(tables: Tables, pid: bytes) -> list[bytes]:
+def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[ConsentCard]]:
+    """Read a patient's unconfirmed merges and her cards together. Switching to a thread costs more than either."""
     with tables.reading() as rows:
-        return ReviewRows(rows).binding(pid)
+        unconfirmed = ReviewRows(rows).binding(pid)
+    return unconfirmed, [*Cards.stored(tables, pid)]
+
+
+async def _merged_cards(cards: Cards, held: PatientConsents) -> list[ConsentCard]:
+    return [card for _, other in held.merged for card in await cards.of(other.pid)]
 
 
 async def _check_at_node(

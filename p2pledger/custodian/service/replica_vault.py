@@ -9,7 +9,7 @@ from itertools import islice
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import BoxKey
+from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.manifest import Manifest, open_manifest_with_key
 from p2pledger.records.vault import Vault
@@ -85,6 +85,10 @@ class CopiedVault(Vault):
         """Yield the manifests of one patient that we can decrypt, except those in `known`."""
         batches = _batch_ids(self._tables.get(_CHARTS, pid))
         return filter(None, (self._opened(one) for one in batches if one not in known))
+
+    def chart_version(self, pid: bytes) -> list[bytes]:
+        """Return the hashes of the manifests that we can decrypt. A key can arrive later than its manifest."""
+        return [sha256(encode(one)) for one in self.chart(pid)]
 
     def withheld(self) -> frozenset[str]:
         """Return the records that the custodian last told us not to serve to any reader."""

@@ -35,6 +35,8 @@ class Guest:
     """The id of the guest's gateway process, if it may be offered a new lease."""
     gets_ranks: bool = False
     """Whether the answer reveals the sort keys of all results, so that the access must cover them all."""
+    can_list_more: bool = False
+    """Whether the guest can ask for the results that follow a cut listing, which released gateways cannot."""
     wants: Callable[[str], bool] = lambda _: True
     """Tells by its key whether a result is asked for."""
     used: list[GuestAccess] = field(default_factory=list)

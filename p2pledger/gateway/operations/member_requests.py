@@ -159,6 +159,7 @@ class MemberRequests:
             [one for one in accepted.allowed if not is_lease(one.request)],
             leased.sender if await self._adopt(visit, accepted) and leased else None,
             gets_ranks=ask.sort is not None and ask.names is None,
+            can_list_more=leased is not None,
             wants=lambda key: (
                 is_wanted(key) and (accepted.results is None or name_hash(search.pid, key) in accepted.results)
             ),

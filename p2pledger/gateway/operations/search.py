@@ -254,7 +254,8 @@ class SearchPages(Value, frozen=True):
                 order, cursor = await self._extended(order, cursor)
             page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
             return replace_field(page.with_warnings(cursor.warnings), may_tell_total=cursor.has_total), cursor
-        part = Slice(cursor.start, cursor.count, enough=cursor.enough) if cursor.count else Slice(cursor.start)
+        bare_total = Slice(cursor.start, only_counts=True)
+        part = Slice(cursor.start, cursor.count, enough=cursor.enough) if cursor.count else bare_total
         page = (await self._results(cursor, part)).with_warnings(cursor.warnings)
         key = fingerprint(page.order, page.total)
         if cursor.order not in (b"", key):

@@ -45,6 +45,8 @@ class Slice:
     """The keys that a source has listed before it cut its results. It now lists those that follow."""
     latest: int | None = None
     """For `$lastn`: a source may leave out an observation if so many later ones with the same codes are visible."""
+    only_counts: bool = False
+    """Whether only the total will be shown, so that a source need not open the records."""
 
     @property
     def keys(self) -> Sequence[str]:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NoReturn, TypeVar
 
+import trio
+
 from p2pledger.custodian.service.patient_index import identifiers_in
 from p2pledger.fhir.directory_types import DIRECTORY, EQUIPMENT
 from p2pledger.fhir.inheritance import RecordLinks
@@ -23,6 +25,7 @@ from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
+from p2pledger.gateway.labels.lookup import LOOKUP_FAILED
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
@@ -32,7 +35,7 @@ from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResul
 from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
-from p2pledger.gateway.sources.page_fetch import PageFetch
+from p2pledger.gateway.sources.page_fetch import CountVisible, PageFetch
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
 from p2pledger.gateway.time_limits import allow_time_for
@@ -305,6 +308,9 @@ class OverlayReader:
         self, query: RecordQuery, requester: Requester, fetch: PageFetch
     ) -> tuple[dict[str, Prediction], Listing] | None:
         """List results until enough are visible. Return None if counting so many costs more than a request may."""
+        # An emergency's lookups are cut short anyway.
+        if requester.purpose != "BTG" and (query.guest is None or query.guest.can_list_more):
+            fetch.count_visible = self._counter(query)
         try:
             with released_on_failure():
                 charts, listing = await self._list(query, requester, fetch)
@@ -318,6 +324,19 @@ class OverlayReader:
                 return None
             raise
         return charts, listing
+
+    def _counter(self, query: RecordQuery) -> CountVisible:
+        """Return a function that counts visible records. It raises TOO_MANY once the lookups fail or take too long."""
+        deadline_s = trio.current_time() + self.authoriser.labeller.time_limit_s
+
+        async def count(patient: str, items: Sequence[ExtractedResource]) -> int:
+            with trio.move_on_at(deadline_s):
+                visible = await self.preview(query, patient, items)
+                if LOOKUP_FAILED not in visible.warnings:
+                    return len(visible.items)
+            raise RequestError(TOO_MANY)
+
+        return count
 
     async def _find(
         self, query: RecordQuery, requester: Requester | None, fetch: PageFetch, owner: str

@@ -6,10 +6,10 @@ are cut, and so whether there is a total, depends only on the visible records.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -26,7 +26,7 @@ from p2pledger.gateway.upstream.charts import is_by_target, search_chart
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.scans import Bookmark, OrderedScan, Scan
 from p2pledger.http.errors import TOO_MANY, RequestError
-from p2pledger.http.memory import reserve
+from p2pledger.http.memory import reserve, separate_account
 
 R = TypeVar("R", bound=Result)
 _BOOKMARKS = HintTable("page bookmarks", PAGE_LINK_S, texts_max=10_000, is_constant=True)
@@ -34,6 +34,10 @@ _OFFSET_MIN = 1_000
 """So many results can be skipped even if `limits.records` is lower. `$summary` relies on that."""
 _SPARE_MAX = 2_000
 """The most records that one round fetches beyond those that it needs, in case that some are hidden."""
+_COUNTED_AT_ONCE = 500
+"""How many results are held at a time while it is open whether a search is too long for a total."""
+CountVisible: TypeAlias = Callable[[str, Sequence[ExtractedResource]], Awaitable[int]]
+"""Returns how many of a patient's records the reader may see."""
 
 
 @dataclass(slots=True)
@@ -96,6 +100,8 @@ class PageFetch:
     part: Slice
     fetched: UpstreamResult | None = None
     """Records that stand in for the search's results."""
+    count_visible: CountVisible | None = None
+    """If given, a search with too many results for a total raises TOO_MANY, instead of holding them all."""
     warnings: list[str] = field(default_factory=list)
     _short: dict[str, list[ExtractedResource]] = field(default_factory=dict)
     """For each owner, the results of the types that were fetched at once."""
@@ -211,6 +217,9 @@ class PageFetch:
         upstream, types = self.upstream.limited(self._enough), [kind for kind in self.types if kind not in long]
         found = await (self.upstream if is_by_id else upstream).records_of(types, owner, self.parameters, long)
         self.warnings += found.warnings
+        # One type settles it, and observations need the fewest lookups.
+        for kind in sorted(long, key=lambda one: (one != "Observation", one)):
+            await self._require_few_visible(owner, kind)
         for kind in sorted(long):
             scan = Scan(self.upstream, kind, owner, self.parameters)
             if part.latest is not None:
@@ -221,6 +230,20 @@ class PageFetch:
         if long:
             await self._begin_long(self.types)
         return [one for one in found.items if name_of(one) not in part.listed] if part.listed else found.items
+
+    async def _require_few_visible(self, owner: str, kind: str) -> None:
+        """Raise TOO_MANY if a type has too many visible results for a total. They are counted part by part."""
+        part, lacking = self.part, self._enough + 1
+        is_for_total = self.can_count_less and not part.listed and part.start + (part.count or 0) < self._enough
+        if self.count_visible is None or not is_for_total or self._enough <= _COUNTED_AT_ONCE:
+            return
+        unsorted = [pair for pair in self.parameters if pair[0] != "_sort"]
+        results = OrderedScan(Scan(self.upstream, kind, owner, unsorted), None, (), None)
+        while some := await results.take(min(_COUNTED_AT_ONCE, lacking + PAGE_MAX)):
+            with separate_account():
+                lacking -= await self.count_visible(owner, some)
+            if lacking <= 0:
+                raise RequestError(TOO_MANY)
 
     async def _begin_long(self, types: Sequence[str]) -> None:
         """Fetch the first results of these types. If the order is by type, stop after the first long one."""

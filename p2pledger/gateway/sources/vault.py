@@ -6,10 +6,11 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import TypeVar
 
 import trio
+from msgspec import structs
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.compartments import RELATED_CLASSES
@@ -83,7 +84,7 @@ from p2pledger.records.staff_access import SESSION_MS
 
 T = TypeVar("T")
 _FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"
-_PARTLY_OPEN = "Records are missing, because so long a chart takes several accesses, and some were denied."
+_PARTLY_OPEN = "Records are missing, because this chart takes several accesses, and some were denied."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
@@ -438,13 +439,11 @@ class VaultReader:
         if tuple(resource_types) != ("Patient",):
             readable += await self._of_duplicates(query, requester, patient)
             warnings += {_PARTLY_OPEN for one in readable if one.is_partial}
-        found = [one for one in readable if one.record.resource_type in resource_types and _matches_id(one, parameters)]
-        key, chart_grants = _keys(found), [self._grant(requester, readable[0])]  # An empty result is logged too.
-        found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
+        chart_grants = [self._grant(requester, readable[0])]  # An empty result is logged too.
         timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
         open_records = partial(self._open, query, requester, patient)
         search = VaultSearch(query, requester, resource_types[0], filters, open_records, chart_grants, timeouts_s)
-        page = await search.page({key(one): one for one in found}, part)
+        page = await search.page(_by_key(_newest_first(readable, {*resource_types}, parameters)), part)
         page = await self._remember(query, requester, page)
         return replace(page.with_warnings(warnings), is_merged=len(self.vaults) > 1)
 
@@ -513,7 +512,7 @@ class VaultReader:
         for vault, name, pid in [] if query.caller.patient else await self._merged(requester, patient):
             if (await listing_of(requester, vault.custodian, pid, b"")).parts:
                 records = await self.sessions.records(requester, vault.custodian, (name, pid), query.now_ms)
-                found += (replace(one, duplicate=name) for one in records)
+                found += (structs.replace(one, duplicate=name) for one in records)
                 self.locator.note_chart(query, requester.purpose, name)
         return found
 
@@ -729,21 +728,22 @@ def _names(item: ExtractedResource) -> list[str]:
     return [f"{kind}/{name}" for kind, name in targets if kind not in (None, "Patient")]
 
 
-def _matches_id(one: Readable, parameters: Parameters) -> bool:
-    return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
+def _newest_first(readable: Sequence[Readable], types: Collection[str], parameters: Parameters) -> list[Readable]:
+    """Return the records of these types that match every `_id`."""
+    found, text_of = [one for one in readable if one.record.resource_type in types], cache(date_text)
+    for ids in ({*value.split(",")} for name, value in parameters if name == "_id"):
+        found = [one for one in found if one.record.resource_id in ids]
+    return sorted(found, key=lambda one: text_of(one.record.clinical_date), reverse=True)
 
 
-def _keys(found: Sequence[Readable]) -> Callable[[Readable], str]:
-    """Return a function that gives each of these records its own key for paging, which a new version keeps.
+def _by_key(found: Sequence[Readable]) -> dict[str, Readable]:
+    """Give each of these records its own key for paging, which a new version keeps.
 
     Two custodians can use the same id, and so can two systems whose records one custodian has ingested.
     """
-
-    def plain(one: Readable) -> str:
-        return f"{one.record.resource_type}/{one.record.resource_id}/{one.custodian.organisation.hex()}"
-
-    uses = Counter(map(plain, found))
-    return lambda one: plain(one) if uses[plain(one)] == 1 else f"{plain(one)}/{one.record.ref}"
+    keys = [f"{one.record.resource_type}/{one.record.resource_id}/{one.custodian.organisation.hex()}" for one in found]
+    uses = Counter(keys)
+    return {key if uses[key] == 1 else f"{key}/{one.record.ref}": one for key, one in zip(keys, found, strict=True)}
 
 
 def _version_key(one: Readable) -> str:

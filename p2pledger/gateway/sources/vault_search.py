@@ -25,6 +25,7 @@ from p2pledger.gateway.sources.vault_sessions import Readable
 from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.memory import reserve
 from p2pledger.primitives.errors import PeerFault, Rejected, Unavailable
 from p2pledger.vault.search_wire import FILTER_TEXT_MAX, FILTERS_MAX, FilterRecords, MatchesReply, RecordFilter
 
@@ -61,6 +62,8 @@ class VaultSearch:
         """Return a page of the matches among these records, which are given newest first under their keys."""
         if part.order is not None:
             return await self._evaluate_here({key: found[key] for key in part.keys if key in found}, part)
+        if part.only_counts:  # One record is opened, so that the log shows a release.
+            part = replace(part, count=1)
         if part.listed and part.ranking is None:
             found = {key: one for key, one in found.items() if key not in part.listed}
         has_conditions = self.query.caller.scopes.has_conditions
@@ -114,7 +117,12 @@ class VaultSearch:
 
     async def _matches(self, wanted: Mapping[str, Readable]) -> list[GrantedRecord]:
         """Open records, and return those that match. No custodian can thus put another record into the results."""
-        opened = await self.open_records(wanted) if wanted else []
+        opened, waiting = list[GrantedRecord](), iter(wanted.items())
+        while some := dict(islice(waiting, _OPENED_MAX)):
+            new = await self.open_records(some)
+            if opened:  # This is far more than a page, as for a large `_offset` in a merged chart.
+                reserve(sum(len(one.item.data) for one in new))
+            opened += new
         return LocalSearch.of(self.kind, self.filters).results(opened, lambda one: one.item.resource)
 
     def _few(self, records: Mapping[str, Readable]) -> Mapping[str, Readable]:

@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from dataclasses import replace as replace_field
 from functools import partial
 
 import trio
@@ -29,6 +28,7 @@ from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
+from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.primitives.limits import FHIR_ENTRIES_MAX, RELEASE_RECORDS_MAX
@@ -89,8 +89,7 @@ class CachedSource:
         return tuple(record for record in found.values() if record is not None)
 
 
-@dataclass(frozen=True, slots=True)
-class Readable:
+class Readable(Value, frozen=True):
     """A record that the reader may open, with the ticket of the access that covers it."""
 
     record: AllowedRecord
@@ -101,7 +100,7 @@ class Readable:
     duplicate: str | None = None
     """The id of the merged patient in whose chart the record lies, if that is not the patient who was asked about."""
     is_partial: bool = False
-    """Whether the chart needs several accesses for its length, of which the chain has denied some."""
+    """Whether the chart needs several accesses, of which the chain has denied some."""
 
 
 @dataclass(slots=True)
@@ -188,12 +187,10 @@ class VaultSessions:
             return
         allow_time_for(sum(len(one.records) for one in listed))
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
-        now = {(one.ref, _may_limit_classes(requester, part)) for part in parts for one in part.records}
-        is_same = now == {(one.record.ref, one.may_limit_classes) for one in session.records}
         # A service of release 0.3.0 gives no stamp, and does not say why a list is empty.
         if is_valid and (listing.only_adds or not (listed or listing.stamp)):
             session.records = await self._with_new_records(requester, session, pid, parts)
-        elif not (is_valid and is_same):
+        elif not (is_valid and _has_same_records(requester, parts, session.records)):
             session.records, session.until_ms = (), 0
             session.records = await self._request_access(requester, pid, custodian, parts, listing)
             session.until_ms = requester.not_after_ms if session.records else 0
@@ -306,8 +303,10 @@ class VaultSessions:
             requests.append(self._denial(requester, unknown_record(pid, custodian.organisation), listing))
         decided = await self._decisions.decide(requester, requests, may_wait=False)
         allowed = tuple(record for place in sorted(decided.places) for record in records[place])
-        if len(pieces) > max(len(parts), len(decided.places)):  # A consent or a policy may count the accesses.
-            return tuple(replace_field(one, is_partial=True) for one in allowed)
+        # A consent or a policy may count the accesses. A warning about a denied sensitive part would reveal it.
+        denied = (one.record for place, some in enumerate(records) if place not in decided.places for one in some)
+        if len(pieces) > max(len(parts), len(decided.places)) or any(not one.labels for one in denied):
+            return tuple(replace(one, is_partial=True) for one in allowed)
         return allowed
 
     def _denial(self, requester: Requester, index: ChartIndex, listing: ChartListing | None) -> Request:
@@ -358,6 +357,12 @@ class VaultSessions:
         for _, session in self._items():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()
+
+
+def _has_same_records(requester: Requester, parts: Sequence[RequestableRecords], held: Sequence[Readable]) -> bool:
+    limits = [(part, _may_limit_classes(requester, part)) for part in parts]
+    listed = {(one.ref, is_limited) for part, is_limited in limits for one in part.records}
+    return listed == {(one.record.ref, one.may_limit_classes) for one in held}
 
 
 async def _gets_own_keys(requester: Requester, custodian: CustodianClient, pid: bytes) -> bool:

@@ -9,10 +9,12 @@ import pytest
 
 from p2pledger.demo import r4_server
 from p2pledger.gateway.labels import fetcher
+from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.sources import overlay, page_fetch
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_merged_chart import all_pages, following
 from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.test_vault_search import spy
 from tests.unit.gateway.two_hospitals import lakeside, matches, person, warnings
 from tests.unit.gateway.ward import ref, resource
 from tests.vendors.hosting import vendor_place
@@ -170,3 +172,31 @@ async def test_a_long_chart_merges_with_another_hospitals(place):
         first = await lake.get("Observation?patient=ann&_count=4")
         assert not any("may be missing" in text for text in warnings(first))
         assert await all_pages(lake, first) == [f"{'' if day % 5 else 'at-city.'}r{day}" for day in reversed(range(21))]
+
+
+@pytest.mark.parametrize(("visible", "total"), [(20, 20), (21, None)])
+async def test_a_search_that_is_too_long_for_a_total_is_counted_in_parts(place, monkeypatch, visible, total):
+    for module, name in (overlay, "PAGE_MAX"), (page_fetch, "PAGE_MAX"), (page_fetch, "_COUNTED_AT_ONCE"):
+        monkeypatch.setattr(module, name, 6)
+    admit(place, *(result(day, **HIV) for day in range(9)), *map(result, range(9, 9 + visible)), limit=20)
+    labelled = spy(monkeypatch, Labeller, "begin")
+    first = await place.get(NEWEST)
+    assert first.json().get("total") == total
+    assert total or max(len(items) for _, _, items, *_ in labelled) <= 8
+    assert await all_pages(place, first) == names(reversed(range(9, 9 + visible)))
+
+
+async def test_only_a_total_needs_the_files_of_reports_beyond_the_page(tmp_path):
+    """Nothing but its file says that the last report is hidden, so a total of 12 would reveal it."""
+    async with vendor_place(tmp_path, "epic") as (place, _):
+        admit(place, limit=5_000)
+        for at in range(12):
+            file = {"resourceType": "Binary", "id": f"b{at}", "contentType": "application/pdf", "data": "QUJD"}
+            place.behind.put(file | RESTRICTED if at == 11 else file)
+            report = {"subject": ref("Patient/ann"), "presentedForm": [{"url": f"Binary/b{at}"}]}
+            place.behind.put(resource(f"DiagnosticReport/r{at}", **report))
+        for more, total, downloads in ("&_total=none", None, 7), ("", 11, 12):
+            place.behind.asked.clear()
+            answer = await place.get(f"DiagnosticReport?patient=ann&_count=5{more}")
+            assert (matches(answer), answer.json().get("total")) == (names(range(5)), total)
+            assert sum(one.startswith("/Binary/") for one in place.behind.asked) == downloads

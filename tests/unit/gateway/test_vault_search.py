@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.client.access_marks import needs_no_keys
-from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.client import ChartListing, CustodianClient
 from p2pledger.gateway.sources import vault_search, vault_sessions
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.wholes import Whole
 from p2pledger.vault.custodian_wire import ShowAccess
 from p2pledger.vault.service import Caller
 from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER
@@ -135,3 +136,35 @@ async def test_own_keys_spare_the_validators_and_go_only_to_our_gateways(vault, 
     for caller in *others, Caller(STRANGER.public, None, GATEWAY.public):
         with pytest.raises(Rejected, match="E_ROLE"):
             await dispatcher.answer(caller, request)
+
+
+async def test_a_bare_total_opens_one_record(vault, monkeypatch):
+    released = spy(monkeypatch, vault_sessions, "read_records")
+    for filters, total in ("", 6), ("&code=odd", 3):
+        assert (await vault.ask("GET", f"{SEARCH}_summary=count{filters}")).json()["total"] == total
+    assert [len(refs) for *_, refs in released] == [1, 1]
+
+
+async def test_the_reader_is_told_if_one_of_the_listed_parts_is_denied(vault, monkeypatch):
+    """With a hidden visit, the custodian lists a part for every 64 others, and a consent may allow only one."""
+    list_whole, decide_all = vault_sessions.listing_of, vault_sessions.Decisions.decide
+
+    async def list_halves(*given):
+        (part,) = (await list_whole(*given)).parts
+        return ChartListing([part.at(range(3)), part.at(range(3, 6))])
+
+    async def decide_first(self, requester, requests, **more):
+        return await decide_all(self, requester, requests[:1], **more)
+
+    monkeypatch.setattr(vault_sessions, "listing_of", list_halves)
+    monkeypatch.setattr(vault_sessions.Decisions, "decide", decide_first)
+    answer = await vault.ask("GET", SEARCH)
+    assert answer.json()["total"] == 3 and "Records are missing" in answer.text
+
+
+async def test_the_links_of_a_hidden_visit_are_followed_again_only_when_the_chart_changes(vault, monkeypatch):
+    wholes, excluded = vault.hospital.dispatcher.filters.lists.wholes, Whole(frozenset({bytes(16)}))
+    for name in "new", "newer":
+        await vault.take(finding(name))
+        decrypted = spy(monkeypatch, vault.hospital.ward.vault, "chart")
+        assert wholes.of(PID, excluded) == wholes.of(PID, excluded) and len(decrypted) == 1
