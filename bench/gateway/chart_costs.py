@@ -2,7 +2,7 @@
 
 The first hospital's FHIR server is HAPI JPA, which is also measured alone. CPU times are those of the gateways, vault
 services and four nodes, without what they use at rest and without the later close of a lease. A run fails if a request
-is refused or an answer lacks records.
+is refused or an answer lacks records. The tables then have the figures of the other cases.
 """
 
 import argparse
@@ -13,6 +13,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
+from itertools import groupby
 from pathlib import Path
 from statistics import fmean, median
 from typing import NamedTuple
@@ -25,7 +26,7 @@ from bench.gateway.chart_region import MEMBERS, PROTOCOL, Region, doctors_of, ru
 from bench.gateway.charts import sensitive_in
 from bench.gateway.clients import Answer
 from bench.gateway.hospital import hapi
-from bench.gateway.measurement import JAVA_COMPILERS, Meter, pid_of
+from bench.gateway.measurement import FAILURES, JAVA_COMPILERS, Meter, pid_of, reason_of
 from bench.gateway.openings import open_chart, records_in, require_complete
 from bench.gateway.programs import Program, stop_in_order
 from bench.gateway.weekly_charts import bundle_of
@@ -153,7 +154,7 @@ def ratios_table(costs: Mapping[str, Cost]) -> Iterator[str]:
     for pattern in r"overlay \S+ no totals", r"overlay \S+", r"vault \S+":
         names = [one for one in costs if re.fullmatch(pattern, one)]
         pairs += zip(names[1:], names, strict=False)
-    for name, base in pairs:
+    for name, base in (pair for pair in pairs if pair[1] in costs):
         yield f"{f'CPU time: {name} ÷ {base}':72}{costs[name].cpu_ms / costs[base].cpu_ms:6.2f}"
 
 
@@ -162,30 +163,45 @@ def _peak_mib(programs: Iterable[Program]) -> int:
 
 
 def _chosen_cases(given: argparse.Namespace) -> Iterator[Case]:
-    yield from cases.sample_cases(given.charts, given.hospitals) if given.charts else ()
-    yield from cases.ward_cases(given.ward) if given.ward else ()
+    """Yield first the cases that open few leases, because a close counts for whatever runs five minutes later."""
     for mode, lengths in ("overlay", given.records), ("vault", given.vault_records):
         for records in sorted({*lengths}):
             yield from cases.long_cases(mode, records, reads_all=records <= given.everything)
+    yield from cases.sample_cases(given.charts, given.hospitals) if given.charts else ()
+    yield from cases.ward_cases(given.ward) if given.ward else ()
+
+
+def _turns(chosen: Sequence[Case]) -> Iterator[tuple[Case, Person, int]]:
+    """Yield each case with a patient and a physician. The cases that are compared with each other take turns."""
+    for _, alike in groupby(chosen, lambda one: len(one.people)):
+        group = [*alike]
+        for turn in range(2 * len(group[0].people)):
+            yield from ((case, case.people[turn // 2], turn % 2) for case in group)
 
 
 async def run(given: argparse.Namespace, chosen: Sequence[Case], folder: Path) -> None:
     """Measure the cases in turn, so that a change in the machine's speed affects all alike, and print the tables."""
-    show, found = ProgressDisplay(), defaultdict[str, list[Cost]](list)
+    show, found, failures = ProgressDisplay(), defaultdict[str, list[Cost]](list), dict[str, str]()
     people = [*dict.fromkeys(one for case in chosen for one in (*case.people, *case.bystanders))]
     warm = [cases.warm_up_person(*kind) for kind in sorted({one.gateway for one in people})]
     async with running_region(folder, [*warm, *people], None if given.small else await hapi(folder), show) as region:
         meter = CaseMeter(region, has_hapi=not given.small)
         await meter.warm_up(warm, given.warm_up)
-        for turn in range(2 * max(len(case.people) for case in chosen)):
-            for case in (one for one in chosen if turn // 2 < len(one.people)):
-                found[case.name].append(cost := await meter.measure(case, case.people[turn // 2], turn % 2))
-                show.step(f"{case.name}: {cost.cpu_ms:,.0f} CPU ms, {cost.requests:,.0f} requests")
+        for case, person, doctor in _turns(chosen):
+            try:
+                found[case.name].append(cost := await meter.measure(case, person, doctor))
+                counts = f"{cost.requests:,.0f} requests, {cost.transactions:,.0f} transactions"
+                show.step(f"{case.name}: {cost.cpu_ms:,.0f} CPU ms, {counts}")
+            except* FAILURES as group:
+                failures[case.name] = f"{case.name} has failed: {reason_of(group)}"
+                show.step(failures[case.name])
         gateway_mib, vault_mib = _peak_mib(region.gateways.values()), _peak_mib([region.hospitals[0].vault])
-    costs = {name: Cost(*map(fmean, zip(*some, strict=True))) for name, some in found.items()}
+    costs = {name: Cost(*map(fmean, zip(*some, strict=True))) for name, some in found.items() if name not in failures}
     print(f"protocol version {PROTOCOL}, " + ("the demo's FHIR server" if given.small else "HAPI JPA"))
     print(*costs_table(costs), "", *ratios_table(costs), sep="\n")
     print(f"Peak resident memory: a gateway {gateway_mib} MiB, the vault service {vault_mib} MiB")
+    if failures:
+        raise Unavailable("; ".join(failures.values()))
 
 
 def main() -> None:
@@ -211,10 +227,7 @@ def main() -> None:
         try:
             trio.run(run, given, chosen, Path(name).resolve())
         except* Unavailable as group:
-            error: BaseException = group
-            while isinstance(error, BaseExceptionGroup):
-                error = error.exceptions[0]
-            sys.exit(f"error: {error}")
+            sys.exit(f"error: {reason_of(group)}")
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ class Ask:
     method: str = "GET"
     body: bytes = b""
     headers: Sequence[tuple[str, str]] = ()
+    timeout_s: float = ANSWER_S_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class Client:
         began = trio.current_time()
         is_fresh = self._stream is None
         try:
-            with trio.fail_after(ANSWER_S_MAX):
+            with trio.fail_after(wanted.timeout_s):
                 return await self._asked(wanted, began)
         except (trio.BrokenResourceError, h11.RemoteProtocolError):
             await self.close()

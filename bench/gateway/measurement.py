@@ -31,7 +31,7 @@ _REST_SAMPLES, _IN_A_ROW, _LOADED_CHARTS = 9, 10, 3
 _DELIVERY_S = 1.2
 """A gateway delivers its access details once a second."""
 JAVA_COMPILERS = ("C1 Compiler", "C2 Compiler")
-_FAILURES = (Unavailable, OSError, trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError)
+FAILURES = (Unavailable, OSError, trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError)
 
 
 class Meter:
@@ -243,11 +243,8 @@ class Measurement:
         """Mark a gateway as failed if the block fails. Raise Unavailable if it is the FHIR server that fails."""
         try:
             yield
-        except* _FAILURES as group:
-            error: BaseException = group
-            while isinstance(error, BaseExceptionGroup):
-                error = error.exceptions[0]
-            self._fail(way, str(error) or type(error).__name__)
+        except* FAILURES as group:
+            self._fail(way, reason_of(group))
         if self._alone.failure:
             raise Unavailable(f"{ALONE} has failed: {self._alone.failure}")
 
@@ -298,6 +295,13 @@ def in_order(ways: Sequence[Way], turn: int, seed: int = 0) -> list[Way]:
 
 def _working(ways: Iterable[Way]) -> Iterator[Way]:
     return (way for way in ways if not way.failure)
+
+
+def reason_of(error: BaseException) -> str:
+    """Describe an error, or the first one in a group."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return str(error) or type(error).__name__
 
 
 def pid_of(program: Program) -> int:

@@ -22,6 +22,8 @@ _IN_TURN = (
     *(f"{kind}?patient=" for kind in ("Goal", "DocumentReference", "ImagingStudy", "Device")),
 )
 SEARCHES = len(_AT_ONCE) + len(_IN_TURN)
+_SEARCH_S_MAX = 400.0
+"""On a slow machine, counting the results of the longest chart can take minutes."""
 
 
 async def open_chart(base: str, token: str, patient: str, more: str = "") -> list[Answer]:
@@ -42,7 +44,7 @@ async def open_chart(base: str, token: str, patient: str, more: str = "") -> lis
 
 async def search(connection: Client, path: str, token: str) -> Answer:
     """Send a search. Raise Unavailable if it fails or bypasses the chain, since that would falsify a measurement."""
-    answer = await connection.ask(Ask(path, token))
+    answer = await connection.ask(Ask(path, token, timeout_s=_SEARCH_S_MAX))
     if answer.status != 200 or "warning" in answer.headers:
         raise Unavailable(f"{path} got {answer.status}: {answer.headers.get('warning') or answer.body[:300]!r}")
     return answer

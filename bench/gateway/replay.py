@@ -49,6 +49,8 @@ class Replay:
     cards: dict[str, ConsentCard] = field(default_factory=dict)
     answered: Counter[str] = field(default_factory=Counter)
     """The number of responses about each patient. Each must appear in the access log."""
+    refused: set[tuple[str, str]] = field(default_factory=set)
+    """The readers who have been refused a chart, each with its patient."""
     took: defaultdict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     """Latencies in milliseconds, by kind of request."""
     wrong: list[str] = field(default_factory=list)
@@ -130,7 +132,10 @@ class Replay:
 
     async def _asked(self, one: Client, event: Read | Export, path: str, what: str) -> Answer:
         answer = await one.ask(Ask(path, self._token(event.who)))
-        self.answered[event.patient] += answer.status != 404  # Identical 404 responses share one log line.
+        is_repeated = answer.status == 403 and (event.who, event.patient) in self.refused
+        self.answered[event.patient] += answer.status != 404 and not is_repeated  # Equal refusals share one log line.
+        if answer.status == 403:
+            self.refused.add((event.who, event.patient))
         self.took[what].append(1000 * answer.seconds)
         return answer
 
