@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 
@@ -54,9 +55,17 @@ class ChartWholes:
         self._vault, self._can_decrypt, self._lock = vault, can_decrypt, threading.Lock()
         self._ties = LRUCache[bytes, RecordTies](_RECORDS_MAX)
         self._charts = LRUCache[bytes, tuple[object, Wholes]](_CHARTS_MAX)
+        self._turns: WeakValueDictionary[bytes, threading.Lock] = WeakValueDictionary()
+        """The readers of one chart take turns, so that it is decrypted once."""
 
     def of(self, pid: bytes, excluded: Whole) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
+        with self._lock:
+            turn = self._turns.setdefault(pid, threading.Lock())
+        with turn:
+            return self._follow(pid, excluded)
+
+    def _follow(self, pid: bytes, excluded: Whole) -> Wholes:
         version = excluded, self._vault.chart_version(pid)
         with self._lock:
             known = self._charts.get(pid)

@@ -11,12 +11,13 @@ from typing import TypeVar
 import structlog
 import trio
 
+from p2pledger.gateway.time_limits import RECORD_S
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.search_wire import SearchRequest
+from p2pledger.vault.search_wire import FilterRecords, SearchRequest
 from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
@@ -60,7 +61,8 @@ class FailoverLinks(VaultConnectionPool):
         if failover is not None and isinstance(request, SearchRequest):
             # A replica can decrypt nothing. The caller goes on without the answer, and fetches from the replica.
             if failover.silent_until_s <= trio.current_time():
-                with trio.move_on_after(failover.timeout_s):
+                searched = len(request.wanted) if isinstance(request, FilterRecords) else 0
+                with trio.move_on_after(failover.timeout_s + searched * RECORD_S):
                     return await self._ask_custodian(address, request, kind, reader)
             raise Unavailable(f"{address} does not answer in time")
         if failover is None or not isinstance(request, ReaderQuestion):

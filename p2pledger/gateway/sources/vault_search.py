@@ -22,7 +22,7 @@ from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.sources.vault_sessions import Readable
-from p2pledger.gateway.time_limits import allow_time_for
+from p2pledger.gateway.time_limits import RECORD_S, allow_time_for
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import reserve
@@ -155,7 +155,7 @@ class VaultSearch:
         request = FilterRecords(ticket.pid, ticket.access_id, ticket.salt, ticket.scope, wanted, search, colleague)
         if custodian.organisation not in self._failed:
             try:
-                with trio.fail_after(self.timeouts_s[custodian.organisation]):
+                with trio.fail_after(self.timeouts_s[custodian.organisation] + len(wanted) * RECORD_S):
                     return await custodian.matches(self.requester.keys, request)
             except (Rejected, Unavailable, PeerFault, trio.TooSlowError):
                 self._failed.add(custodian.organisation)

@@ -25,7 +25,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
-from p2pledger.gateway.time_limits import allow_time_for
+from p2pledger.gateway.time_limits import allow_time_for, wait_while_alive
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.codec import Value
@@ -41,7 +41,7 @@ from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.custodian_wire import AllowedRecord, DoubtsReply
-from p2pledger.vault.search_wire import FetchWithKeys
+from p2pledger.vault.search_wire import AskOwnKeys, FetchWithKeys, OwnKeysReply
 
 _SESSIONS_MAX = 1_024
 _LISTED_MAX = 400_000
@@ -399,12 +399,21 @@ def _key(requester: Requester, custodian: CustodianClient, pid: bytes) -> _Key:
 
 async def listing_of(requester: Requester, custodian: CustodianClient, pid: bytes, stamp: bytes) -> ChartListing:
     """Ask a custodian what the reader would be allowed, unless the list with this stamp holds. Raise CannotCosign."""
+    ask = partial(custodian.changed, requester.keys, pid, requester.purpose, stamp, requester.colleague)
     try:
-        return await custodian.changed(requester.keys, pid, requester.purpose, stamp, requester.colleague)
+        return await wait_while_alive(ask, partial(_is_alive, custodian))
     except Rejected as error:
         if requester.colleague is not None and error.code is Code.E_FORMAT:
             raise CannotCosign from error
         raise
+
+
+async def _is_alive(custodian: CustodianClient) -> bool:
+    """Return whether our own vault service answers a trivial request. Any other refuses it."""
+    with suppress(P2PLedgerError):
+        await custodian.links.ask(custodian.address, AskOwnKeys(), OwnKeysReply)
+        return True
+    return False
 
 
 def version_id(ref: RecordRef) -> str:
