@@ -17,7 +17,6 @@ from p2pledger.demo.staff import tables_of
 from p2pledger.health.identity.credentials import Group
 from p2pledger.portal.names import sign_names
 from p2pledger.portal.reasons import reason_file
-from p2pledger.portal.record_copies import sealed_copy
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import Manifest, compartments_of
@@ -45,7 +44,6 @@ async def live_story(stage: DemoStage, number: str | None = None) -> Wallet:
         await enter(stage, stage.patient[A], "patient", A)
         await add_doctor(stage, B)
         await add_history(stage, await ingest(stage, number), A, B)
-    (stage.folder / "records.copy").write_bytes(sealed_copy(stage.vault(A), stage.patient[A].did))
     return wallet
 
 

@@ -1,4 +1,4 @@
-"""One browser, and one consortium with the story of `p2pledger demo --pages`: `make test-pages`."""
+"""One browser, and the reference hospital with a patient who has some history: `make test-pages`."""
 
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -8,14 +8,13 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Playwright, expect, sync_playwright
 
-from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.participants import MEMBERS
 from p2pledger.demo.portal import PARAMETERS, live_story, served_pages
+from p2pledger.demo.reference.region import Plan
 from p2pledger.wallet.keyring import Wallet
 from tests.browser import browsers
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.visitor import Visitor
-from tests.browser.world import World, run, stage_of
+from tests.browser.world import World, run, world_in
 
 Visit = Callable[..., Visitor]
 
@@ -70,18 +69,30 @@ def visit(browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[Visit]:
 
 @pytest.fixture(scope="package")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    folder = tmp_path_factory.mktemp("pages")
-    with Cluster.create(folder / "consortium", MEMBERS, params=PARAMETERS) as cluster:
-        stage = stage_of(cluster, folder)
-        run(cluster.start)
-        run(live_story, stage)
-        with served_pages(stage) as addresses:
-            yield World(stage, addresses)
+    parameters = PARAMETERS | {"default_policy": "deny"}
+    plan = Plan(modes=["vault"], validators=4, parameters=parameters, settings={"notices": None})
+    with world_in(tmp_path_factory.mktemp("pages"), plan) as found:
+        run(live_story, found.stage)
+        found.publish_names()
+        yield found
+
+
+@pytest.fixture(scope="package")
+def by_files(world: World) -> Iterator[dict[str, str]]:
+    """The addresses of a further portal, which reaches no vault, so that its users exchange files with the desk."""
+    with served_pages(world.stage) as addresses:
+        yield addresses
 
 
 @pytest.fixture
-def patient(world: World, visit: Visit) -> Visitor:
+def address(world: World) -> str:
+    """The portal that `patient` uses."""
+    return world.address
+
+
+@pytest.fixture
+def patient(world: World, visit: Visit, address: str) -> Visitor:
     """The patient of the story, at the list of visits."""
-    visitor = visit(world.address)
+    visitor = visit(address)
     visitor.restores(Wallet.load(world.stage.folder / "wallets" / "patient").phrase)
     return visitor

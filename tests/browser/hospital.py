@@ -1,6 +1,7 @@
-"""The reference hospital with a vault, as the tests of joining and of carers see it."""
+"""The reference hospital, as the tests of joining and of carers see it."""
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -10,13 +11,15 @@ from p2pledger.demo.participants import A
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.records import bundle_of
 from p2pledger.demo.reference import charts
-from p2pledger.demo.reference.browsing import approving_devices, cluster_of
+from p2pledger.demo.reference.browsing import approving_devices
+from p2pledger.demo.reference.hospital import Mode
 from p2pledger.demo.reference.patients import resources_of
-from p2pledger.demo.reference.region import Plan, Region, open_region
+from p2pledger.demo.reference.region import Plan, Region
 from p2pledger.wallet.enrolment import custodial_persona
-from tests.browser.world import World, stage_of
+from tests.browser.world import World, world_in
 
 _numbers = count(2001)
+_UUID_START = re.compile(rb"[0-9a-f]{8}(?=(-[0-9a-f]{4}){3}-)")
 
 
 @dataclass
@@ -38,22 +41,22 @@ class Hospital:
         if bundle is None:
             city.admit(charts.plain(number)[0])
         else:
-            patient, *records = resources_of(bundle_of(bundle))
+            # Each patient's records need their own ids on a FHIR server.
+            patient, *records = resources_of(_UUID_START.sub(number.zfill(8).encode(), bundle_of(bundle)))
             city.keep([patient | {"identifier": [{"value": number}]}, *records])
         stage.patient[A] = custodial_persona(stage.organisations[A].custodian, bytes.fromhex(city.pid(number)))
         return number
 
 
 @contextmanager
-def hospital_in(folder: Path, rules: int = 3, *, has_witness: bool = False) -> Iterator[Hospital]:
-    modes, parameters = ["vault"] * (1 + has_witness), PARAMETERS | {"default_policy": "deny"}
-    with ExitStack() as stack:
-        region = stack.enter_context(
-            open_region(
-                folder, Plan(modes=modes, validators=4, rules=rules, parameters=parameters, settings={"notices": None})
-            )
-        )
-        world = World(stage_of(cluster_of(region), folder), {"patients": f"{region.city.portal}/"})
+def hospital_in(
+    folder: Path, rules: int = 3, modes: Sequence[Mode] = ("vault",), validators: int = 4
+) -> Iterator[Hospital]:
+    parameters = PARAMETERS | {"default_policy": "deny"}
+    settings = {"notices": None, "gateway.limits": {"request_s": 80, "decision_s": 20, "upstream_s": 60}}
+    plan = Plan(modes=modes, validators=validators, rules=rules, parameters=parameters, settings=settings)
+    with world_in(folder, plan) as world, ExitStack() as stack:
+        region = world.region
         yield Hospital(
             region, world, *(stack.enter_context(approving_devices(one)) for one in region.hospitals.values())
         )

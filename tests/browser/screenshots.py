@@ -1,4 +1,4 @@
-"""Take the pictures in the README and the manual from a running portal: `make screenshots`."""
+"""Take the pictures in the README and the manual from the portal's demo: `make screenshots`."""
 
 import io
 import tempfile
@@ -7,9 +7,12 @@ from pathlib import Path
 from PIL import Image
 from playwright.sync_api import expect, sync_playwright
 
+from p2pledger.demo.front_door import PASSWORD, PATIENT_NUMBERS
 from p2pledger.demo.participants import A, B
+from p2pledger.demo.staff import PEOPLE, PRACTITIONER
 from tests.browser import browsers
-from tests.browser.hospitals import Hospitals, two_hospitals
+from tests.browser.demo import Demo, running_demo
+from tests.browser.test_chart import breaks_the_glass
 from tests.browser.visitor import Visitor
 
 IMAGES = Path(__file__).parents[2] / "docs" / "images"
@@ -31,27 +34,26 @@ def save(image: Image.Image, name: str) -> None:
     print(IMAGES / name)
 
 
-def of_doctor(hospitals: Hospitals) -> Image.Image:
-    hospitals.permit(B, reader=A, is_sensitive=False)
-    for hospital in (B, A):  # Both accesses appear in the patient's log.
-        doctor = hospitals.doctor(hospital)
-        doctor.type("Patient's number", hospitals.world.stage.patient[hospital].did.hex())
-        doctor.press("Find the patient")
-        expect(doctor.page.locator("canvas").first).to_be_visible()
+def of_doctor(demo: Demo) -> Image.Image:
+    doctor = demo.staff("Doctor", A)
+    doctor.sees("Patient's number")
+    breaks_the_glass(doctor, PATIENT_NUMBERS[A])
     doctor.sees(f"Records from {A} and {B}.")
     image = picture(doctor, 1280, 800)
     for name in ("Allergies", "Medicines", "Problems"):
-        expect(doctor.page.get_by_role("region", name=name, exact=True)).to_be_in_viewport()
+        expect(doctor.page.get_by_role("region", name=name, exact=True)).to_be_in_viewport(ratio=1)
     return image
 
 
-def of_patient(hospitals: Hospitals) -> Image.Image:
-    patient = hospitals.patient()
-    patient.renews_until(f"Records at {B}")
+def of_patient(demo: Demo) -> Image.Image:
+    patient = demo.patient()
+    patient.renews_until(PEOPLE[PRACTITIONER])
+    patient.page.evaluate("scrollTo(0, 0)")
     screens = [picture(patient, *PHONE)]
     patient.go("My medicines")
-    patient.unlocks("Open my records")
-    patient.sees("Apixaban")
+    patient.type("Your password", PASSWORD)
+    patient.press("Open my records")
+    patient.sees("Lisinopril")
     screens.append(picture(patient, *PHONE))
     patient.page.emulate_media(color_scheme="dark")
     patient.go("Who looked")
@@ -69,10 +71,10 @@ def main() -> None:
         tempfile.TemporaryDirectory() as folder,
         sync_playwright() as playwright,
         browsers.launch(playwright, Path(folder)) as browser,
-        two_hospitals(browser, Path(folder), results=30, are_connected=True) as hospitals,
+        running_demo(browser, Path(folder, "demo")) as demo,
     ):
-        save(of_doctor(hospitals), "doctor.png")
-        save(of_patient(hospitals), "patient.png")
+        save(of_doctor(demo), "doctor.png")
+        save(of_patient(demo), "patient.png")
 
 
 if __name__ == "__main__":

@@ -21,9 +21,11 @@ pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
 NOTE = "Папа не принимает таблетки. 青霉素过敏 " + "x" * 300
 
 
-@pytest.fixture(scope="module")
-def hospital(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospital]:
-    with hospital_in(tmp_path_factory.mktemp("carers"), rules=4, has_witness=True) as running:
+@pytest.fixture(scope="module", params=["overlay", "vault"])
+def hospital(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospital]:
+    with hospital_in(
+        tmp_path_factory.mktemp("carers"), rules=4, modes=[request.param, "vault"], validators=2
+    ) as running:
         yield running
 
 

@@ -4,9 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, enter, now_ms
-from p2pledger.demo.portal import served_pages
+from p2pledger.demo.participants import DAY_MS, A, enter, now_ms
+from p2pledger.demo.reference.region import Plan
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
@@ -16,7 +15,7 @@ from p2pledger.wallet.consents import RepresentedPatient, grant_consent, issue_c
 from p2pledger.wallet.enrolment import enrol_patients, objection, offer_claim
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser.conftest import Visit
-from tests.browser.world import World, run, stage_of
+from tests.browser.world import World, run, world_in
 from tests.unit.execution.ledger import hash32, id16
 
 pytestmark = pytest.mark.pages
@@ -48,37 +47,32 @@ def admits_twice(world: World) -> tuple[str, str]:
 
 
 def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -> None:
-    with Cluster.create(tmp_path / "consortium", MEMBERS[:1], rules=3, has_records=False) as cluster:
-        run(cluster.start)
-        run(cluster.wait_ready)
-        stage = stage_of(cluster, tmp_path)
-        with served_pages(stage) as addresses:
-            world = World(stage, addresses)
-            replaced, code = admits_twice(world)
-            patient = visit(world.address)
-            patient.press("I have a code from my hospital")
-            for typed, answer in ((code[1:], "has a typing mistake"), (replaced, "replaced this code")):
-                patient.type("Your code", typed)
-                patient.press("Continue")
-                patient.can_use(answer)
-            patient.type("Your code", code.lower())
+    with world_in(tmp_path, Plan(modes=["overlay"], rules=3, parameters={"default_policy": "deny"})) as world:
+        replaced, code = admits_twice(world)
+        patient = visit(world.address)
+        patient.press("I have a code from my hospital")
+        for typed, answer in ((code[1:], "has a typing mistake"), (replaced, "replaced this code")):
+            patient.type("Your code", typed)
             patient.press("Continue")
-            patient.page.get_by_label("If I lose my phone").check()
-            patient.unlocks("Claim my record")
-            patient.can_use("What was recorded for you")
-            for text in ("decided by a paper form", "stood in the way", "In the merged record", "Claimed this"):
-                patient.sees(text)
-            patient.sees(hash32("consent").hex())
-            patient.go("Who may look")
-            patient.can_use("The hospital recorded this from a paper form.")
-            patient.ends("Stop access")
-            patient.sees("You have stopped this.")
-            patient.go("Who looked")
-            patient.choose(f"Record {TWIN[:4].hex()} is not mine.")
-            patient.press("Separate the records")
-            patient.sees("Separated this record from another.")
-            patient.misses("In the merged record")
-            waits_with_a_recovery_code(world, visit)
+            patient.can_use(answer)
+        patient.type("Your code", code.lower())
+        patient.press("Continue")
+        patient.page.get_by_label("If I lose my phone").check()
+        patient.unlocks("Claim my record")
+        patient.can_use("What was recorded for you")
+        for text in ("decided by a paper form", "stood in the way", "In the merged record", "Claimed this"):
+            patient.sees(text)
+        patient.sees(hash32("consent").hex())
+        patient.go("Who may look")
+        patient.can_use("The hospital recorded this from a paper form.")
+        patient.ends("Stop access")
+        patient.sees("You have stopped this.")
+        patient.go("Who looked")
+        patient.choose(f"Record {TWIN[:4].hex()} is not mine.")
+        patient.press("Separate the records")
+        patient.sees("Separated this record from another.")
+        patient.misses("In the merged record")
+        waits_with_a_recovery_code(world, visit)
 
 
 def waits_with_a_recovery_code(world: World, visit: Visit) -> None:

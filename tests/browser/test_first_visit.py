@@ -1,4 +1,7 @@
-"""The shortest way through everything: one node, one browser."""
+"""The shortest way through everything: one node, one browser.
+
+The reference hospital needs protocol version 3, so these earlier versions have a consortium of their own.
+"""
 
 from pathlib import Path
 

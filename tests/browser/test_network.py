@@ -36,7 +36,8 @@ def test_a_server_without_keys_counts_transactions_and_cannot_stop_a_node(
 
 
 def test_a_dead_vault_is_named_to_operator_newcomer_and_patient(world: World, visit: Visit) -> None:
-    with vault_service(world.stage.cluster, A) as own, vault_service(world.stage.cluster, B) as other:
+    cluster = world.stage.cluster
+    with vault_service(cluster, A, instance="second") as own, vault_service(cluster, B) as other:
         vaults = [f"--vault={one.host}:{one.port}={one.name}" for one in (run(own.address), run(other.address))]
         with served_pages(world.stage, "--network", *vaults) as addresses:
             operator, newcomer = visit(addresses["operator"]), visit(f"{addresses['patients']}?network")

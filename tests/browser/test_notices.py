@@ -172,13 +172,8 @@ def test_no_notice_is_lost_while_the_sender_the_mail_server_or_the_node_is_away(
     office.start()
     office.writes_next_to(OTHER)
 
-    cluster = world.stage.cluster
-    run(cluster.stop, A)
-    try:
+    with world.without_node(A):
         assert office.post(office.signed(pat, "show")).status_code == 503
-    finally:
-        run(cluster.start, A)
-        run(cluster.wait_ready)
     world.doctor_asks(pat.did)
     office.writes_next_to(READER)
     assert office.mailbox.letters.empty()

@@ -16,7 +16,7 @@ class Authenticator:
 
     def __init__(self, world: World, visit: Visit, *, has_prf: bool) -> None:
         self.wallet = Wallet.load(world.stage.folder / "wallets" / "patient")
-        self.patient: Visitor = visit(world.address.replace("127.0.0.1", "localhost"))
+        self.patient: Visitor = visit(world.address)
         self.forgets = self.patient.gets_passkeys(has_prf=has_prf)
         self.patient.press("I have my 24 words")
         self.patient.type("Your 24 words", self.wallet.phrase)
@@ -37,8 +37,7 @@ def test_a_passkey_opens_records_and_the_key_file_gets_a_password(world: World, 
 
     def opens_records() -> None:
         patient.page.reload()
-        patient.opens(world.stage.folder / "records.copy")
-        patient.press("Continue")
+        patient.press("Open my records")
 
     patient.go("My records")
     opens_records()

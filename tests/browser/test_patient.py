@@ -23,6 +23,11 @@ from tests.browser.world import World
 pytestmark = pytest.mark.pages
 
 
+@pytest.fixture
+def address(by_files: dict[str, str]) -> str:
+    return by_files["patients"]
+
+
 def reach(visitor: Visitor, name: str, key: str = "Enter") -> None:
     """With the keyboard alone."""
     visitor.sees(name)
@@ -34,9 +39,9 @@ def reach(visitor: Visitor, name: str, key: str = "Enter") -> None:
     raise AssertionError(f"no Tab leads to {name}")
 
 
-def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, visit: Visit) -> None:
+def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, visit: Visit, address: str) -> None:
     """F-75: the permission means on the chain what its sentence says."""
-    patient = visit(f"{world.address}?at={A}")
+    patient = visit(f"{address}?at={A}")
     patient.can_use("See who looks")
     reach(patient, "I am new here")
     patient.can_use("Choose a password")

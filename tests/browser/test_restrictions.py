@@ -3,7 +3,7 @@
 import json
 import secrets
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
 
@@ -16,11 +16,10 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service import consent_cards
 from p2pledger.custodian.service.reader_notes import TABLE as NOTES
 from p2pledger.custodian.service.staff_credentials import personal_group
-from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, all_clients, enter, now_ms
+from p2pledger.demo.participants import DAY_MS, A, B, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.records import add_bundle, bundle_of
-from p2pledger.demo.service import vault_service
+from p2pledger.demo.reference.region import Plan
 from p2pledger.demo.staff import tables_of
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ActorOpening, PolicyException, actor_commit
@@ -36,9 +35,8 @@ from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, i
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser import charts
 from tests.browser.conftest import Visit
-from tests.browser.processes import served
 from tests.browser.visitor import PASSWORD, Visitor
-from tests.browser.world import World, run, stage_of
+from tests.browser.world import World, run, world_in
 from tests.node.governed import start_governed
 from tests.unit.health.policy_world import EXAMPLES
 
@@ -48,29 +46,18 @@ WEBER, ROSSI, STAFF = f"Dr Weber, {A}", f"Nurse Rossi, {A}", f"Staff of {A}"
 ONLY_PHYSICIANS = "Only physicians, for {hours} hours after their first look."
 
 
-@contextmanager
-def portal_with_vault(world: World) -> Iterator[str]:
-    with vault_service(world.stage.cluster, A) as service:
-        vault = run(service.address)
-        with served(world, f"--vault={vault.host}:{vault.port}={A}") as address:
-            yield address
-
-
 def cards_of(world: World, pid: bytes) -> list[ConsentCard]:
     kept = tables_of(world.stage, A).get(consent_cards.TABLE, pid)
     return [] if kept is None else [*map(ConsentCard.load, decode(tuple[str, ...], kept, 2**24))]
 
 
 class Clinic:
-    """One node whose default policy lets clinicians read, with a vault, a physician and a nurse."""
+    """The reference hospital with a vault, a physician and a nurse. Its default policy lets clinicians read."""
 
     def __init__(self, stack: ExitStack, folder: Path, rules: int) -> None:
         policy = {**PARAMETERS, "default_policy": "basic-normal"}
-        made = Cluster.create(folder / "consortium", MEMBERS[:1], params=policy, rules=rules, has_records=False)
-        cluster = stack.enter_context(made)
-        start_governed(cluster, A)  # An upgrade then needs no day's notice.
-        run(cluster.wait_ready)
-        self.world = World(stage_of(cluster, folder), {})
+        self.world = stack.enter_context(world_in(folder, Plan(modes=["vault"], rules=rules, parameters=policy)))
+        cluster = stack.enter_context(self.world.stage.cluster)
         self.keys, self.chain = self.world.stage.organisations[A], cluster.founding.chain
         self.hospital = PersonKeys(
             self.keys.organisation, self.keys.organisation, self.keys.account, self.keys.custodian.box
@@ -78,7 +65,8 @@ class Clinic:
         self.doctor, self.nurse = self._employ("weber", "physician"), self._employ("rossi", "nurse")
         names = [(self.doctor.did, "Dr Weber"), (self.nurse.did, "Nurse Rossi")]
         (folder / "names").write_bytes(sign_names(self.keys.account, self.keys.organisation, self.chain, names))
-        self.address = stack.enter_context(portal_with_vault(self.world))
+        self.world.publish_names()
+        self.address = self.world.address
 
     def _employ(self, subject: str, role: str) -> PersonKeys:
         keys, person = self.keys, self.world.persona(Wallet(secrets.token_bytes(32)))
@@ -300,6 +288,9 @@ def test_she_objects_to_research_and_turns_the_default_off(clinic: Clinic, visit
 def test_version_3_refuses_restrictions_and_the_upgrade_asks_her_to_sign_again(visit: Visit, tmp_path: Path) -> None:
     with ExitStack() as stack:
         clinic = Clinic(stack, tmp_path, 3)
+        clinic.world.region.city.stop("node")
+        start_governed(clinic.world.stage.cluster, A)  # An upgrade then needs no day's notice.
+        run(clinic.world.stage.cluster.wait_ready)
         wallet = clinic.world.new_patient()
         patient, own = clinic.patient(visit, wallet), clinic.world.persona(wallet)
         patient.go("Restrict access")
@@ -366,20 +357,19 @@ def test_everything_except_one_visit(world: World, visit: Visit) -> None:
         return Code(decision_of(world.acts(stage.doctor, lambda ledger: ledger.submit(request)).executed).decision)
 
     assert decided(of_visit=True) == Code.OK
-    with portal_with_vault(world) as address:
-        patient = visit(address)
-        patient.restores(wallet.phrase)
-        patient.go("Who may look")
-        allows(patient, f"Staff of {B}", "Except a visit")
-        patient.misses("I allow this")
-        patient.unlocks("Open my records")
-        patient.page.get_by_label("29 Mar 2021").check()
-        patient.sees("Afterwards: some records, even sensitive ones")
-        patient.can_use("No access to the visit of 29 Mar 2021")
-        agrees(patient)
-        assert (decided(of_visit=True), decided(of_visit=False)) == (Code.E_OBJECTION, Code.OK)
-        patient.page.reload()
-        expect(entry(patient, "Lift the restriction")).to_contain_text("the visit of 29 Mar 2021")
-        patient.ends("Lift the restriction", unlocks=True)
-        patient.sees("This restriction has ended.")
-        assert decided(of_visit=True) == Code.OK
+    patient = visit(world.address)
+    patient.restores(wallet.phrase)
+    patient.go("Who may look")
+    allows(patient, f"Staff of {B}", "Except a visit")
+    patient.misses("I allow this")
+    patient.unlocks("Open my records")
+    patient.page.get_by_label("29 Mar 2021").check()
+    patient.sees("Afterwards: some records, even sensitive ones")
+    patient.can_use("No access to the visit of 29 Mar 2021")
+    agrees(patient)
+    assert (decided(of_visit=True), decided(of_visit=False)) == (Code.E_OBJECTION, Code.OK)
+    patient.page.reload()
+    expect(entry(patient, "Lift the restriction")).to_contain_text("the visit of 29 Mar 2021")
+    patient.ends("Lift the restriction", unlocks=True)
+    patient.sees("This restriction has ended.")
+    assert decided(of_visit=True) == Code.OK

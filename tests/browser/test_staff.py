@@ -8,15 +8,22 @@ from p2pledger.portal.staff.record_requests import NO_RECORD
 from p2pledger.wallet.consents import Scope, grant_consent, request_access
 from tests.browser.conftest import Visit
 from tests.browser.visitor import Visitor
-from tests.browser.world import World, run
+from tests.browser.world import World
 
 pytestmark = pytest.mark.pages
 
 
-def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(world: World, visit: Visit, patient: Visitor) -> None:
+@pytest.fixture
+def address(by_files: dict[str, str]) -> str:
+    return by_files["patients"]
+
+
+def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(
+    world: World, visit: Visit, patient: Visitor, by_files: dict[str, str]
+) -> None:
     """F-15: with a key of the device, which the employer approves and ends."""
     patient.sees("A review is due")
-    officer = visit(world.addresses["privacy officers"])
+    officer = visit(by_files["privacy officers"])
     officer.enters(A)
     slip = officer.saves("Save the file")
     officer.can_use("This device is not approved")
@@ -42,7 +49,7 @@ def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(world: World, v
     officer.sees("This device is not approved")
 
 
-def test_a_request_that_finds_nothing_is_not_shown_as_one_record(world: World, visit: Visit) -> None:
+def test_a_request_that_finds_nothing_is_not_shown_as_one_record(world: World, visit: Visit, address: str) -> None:
     wallet, doctor, chain = world.new_patient(), world.stage.doctor, world.stage.cluster.founding.chain
     own = world.persona(wallet)
     grant, card = grant_consent(
@@ -53,7 +60,7 @@ def test_a_request_that_finds_nothing_is_not_shown_as_one_record(world: World, v
         doctor, chain, pid=own.did, compartments=[NO_RECORD], purpose="TREAT", not_after_ms=now_ms() + DAY_MS, card=card
     )
     world.acts(doctor, lambda ledger: ledger.submit(request))
-    patient = visit(world.address)
+    patient = visit(address)
     patient.restores(wallet.phrase)
     patient.renews_until("no such records were found")
     patient.misses("1 record")
@@ -61,19 +68,15 @@ def test_a_request_that_finds_nothing_is_not_shown_as_one_record(world: World, v
     patient.can_use(f"{own.did.hex()}/1")  # This portal reaches no vault, so it gives a reference to quote.
 
 
-def test_the_operator_sees_a_fault_and_its_remedy(world: World, visit: Visit) -> None:
+def test_the_operator_sees_a_fault_and_its_remedy(world: World, visit: Visit, by_files: dict[str, str]) -> None:
     """Only with the secret, which does not stay in the address."""
-    address, cluster = world.addresses["operator"], world.stage.cluster
+    address = by_files["operator"]
     visit(address[:-1]).can_use("Open the address")
     operator = visit(address)
     operator.can_use("Members that may still fail: 1")
     assert "#" not in operator.page.url
     operator.page.set_viewport_size({"width": 1200, "height": 800})
-    run(cluster.stop, INSURER)
-    try:
+    with world.without_node(INSURER):
         operator.sees("run 'p2pledger start' on its machine")
         operator.can_use("If one more member stops")
-    finally:
-        run(cluster.start, INSURER)
-        run(cluster.wait_ready)
     operator.sees("Members that may still fail: 1")

@@ -1,6 +1,6 @@
 """F-12: records and reasons come from the custodian's vault, through a server that is not believed."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import msgpack
@@ -11,38 +11,20 @@ from p2pledger.custodian.service import consent_cards
 from p2pledger.demo.participants import DAY_MS, A, B, now_ms
 from p2pledger.demo.portal import DOCTOR, REASON
 from p2pledger.demo.records import bundle_of
-from p2pledger.demo.service import vault_service
 from p2pledger.demo.staff import tables_of
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for
 from p2pledger.wallet.consents import ConsentCard, decision_of
-from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
-from tests.browser.processes import served
 from tests.browser.visitor import Visitor
-from tests.browser.world import World, run
+from tests.browser.world import World
 
 pytestmark = pytest.mark.pages
 
 SLIPS, OWN = 42, 80
 UNPROVEN = "did not pass the check"
 Lie = Callable[[list[Any]], None]
-
-
-@pytest.fixture(scope="module")
-def address(world: World) -> Iterator[str]:
-    with vault_service(world.stage.cluster, A) as service:
-        vault = run(service.address)
-        with served(world, f"--vault={vault.host}:{vault.port}={A}") as found:
-            yield found
-
-
-@pytest.fixture
-def patient(world: World, visit: Visit, address: str) -> Visitor:
-    visitor = visit(address)
-    visitor.restores(Wallet.load(world.stage.folder / "wallets" / "patient").phrase)
-    return visitor
 
 
 def lies(visitor: Visitor, told: list[Lie]) -> None:

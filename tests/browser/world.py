@@ -5,9 +5,9 @@ import json
 import secrets
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -19,6 +19,9 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import A, DemoStage, client_of, enter
+from p2pledger.demo.reference.browsing import cluster_of
+from p2pledger.demo.reference.launcher import until
+from p2pledger.demo.reference.region import Plan, Region, open_region
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
@@ -44,10 +47,27 @@ def stage_of(cluster: Cluster, folder: Path) -> DemoStage:
 class World:
     stage: DemoStage
     addresses: dict[str, str]
+    region: Region | None = None
+    """Missing for the few consortia that cannot be the reference hospital's."""
 
     @property
     def address(self) -> str:
         return self.addresses["patients"]
+
+    def publish_names(self) -> None:
+        """Give the hospital's portal the signed names of the staff who have their own wallets."""
+        self.region.city.change({"portal.names": [str(self.stage.folder / "names")]})
+
+    @contextmanager
+    def without_node(self, name: str) -> Iterator[None]:
+        member = self.region.members[name]
+        member.stop("node")
+        try:
+            yield
+        finally:
+            member.start("node")
+            ready = member.ready_urls["node"].replace("livez", "readyz")
+            until(lambda: member.http.get(ready).is_success, f"{name} has caught up")
 
     def types(self, *arguments: object, at: str = A, typed: str = "", expect: int = 0) -> Any:
         """A command in a member's home; the JSON that it prints."""
@@ -82,3 +102,10 @@ class World:
     def doctor_asks(self, pid: bytes, **more: Any) -> Code:
         receipt = self.acts(self.stage.doctor, lambda ledger: ledger.submit(self.request(pid, **more)))
         return Code(decision_of(receipt.executed).decision)
+
+
+@contextmanager
+def world_in(folder: Path, plan: Plan) -> Iterator[World]:
+    """Run the reference hospital. The world's address is that of its portal."""
+    with open_region(folder, plan) as region:
+        yield World(stage_of(cluster_of(region), folder), {"patients": f"{region.city.portal}/"}, region)
