@@ -40,6 +40,7 @@ _STYLE = (
     "table{border-collapse:collapse;width:100%;margin:.6em 0 1.6em}"
     "th,td{border:1px solid #888;padding:.35em .5em;text-align:left;vertical-align:top;overflow-wrap:anywhere}"
     "th{background:#eee}dt{font-weight:bold}small{color:#444}"
+    "td,dd{unicode-bidi:plaintext}"  # Each line takes the direction of its own script.
 )
 
 

@@ -11,6 +11,7 @@ from unicodedata import normalize
 from msgspec.structs import replace
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows
+from p2pledger.custodian.service.name_search import search_words, unspaced_name
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.vault.enrolment_wire import NAME_MAX
@@ -117,11 +118,10 @@ class DetailRows:
 
     def named(self, wanted: Demographics) -> tuple[list[bytes], bool]:
         """Return the patients who were born on this day and have all these names, and whether that is all of them."""
-        listed = [
-            self._namesakes(key) for key in _family_keys(Demographics(wanted.name.replace(",", " "), wanted.born))
-        ]
+        words = search_words(wanted.name)
+        listed = [self._namesakes(encode((wanted.born, word))) for word in sorted(words)]
         known = {pid: self.of(pid) for pids in listed for pid in pids}
-        found = [pid for pid, one in known.items() if one.born == wanted.born and wanted.words <= one.words]
+        found = [pid for pid, one in known.items() if one.born == wanted.born and words <= _search_words(one)]
         return found, all(len(pids) < NAMESAKES_MAX for pids in listed)
 
     def index_names(self, pids: Sequence[bytes]) -> None:
@@ -161,8 +161,17 @@ class DetailRows:
             self.rows.put(SYSTEMS, {b"": encode(tuple(sorted(bare)))})
 
 
+def _search_words(person: Demographics) -> frozenset[str]:
+    return search_words(person.name) | _family_words(person)
+
+
+def _family_words(person: Demographics) -> frozenset[str]:
+    family, _, given = person.name.partition(",")
+    return search_words(f"{family} {unspaced_name(family, given)}")
+
+
 def _family_keys(person: Demographics) -> list[bytes]:
-    words = Demographics(person.name.partition(",")[0]).words if len(person.born) == len("2000-01-01") else ()
+    words = _family_words(person) if len(person.born) == len("2000-01-01") else ()
     return [encode((person.born, word)) for word in sorted(words)]
 
 

@@ -9,7 +9,7 @@ import trio
 
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.service.log_explanations import LogExplainer
-from p2pledger.custodian.service.patient_details import Demographics
+from p2pledger.custodian.service.name_search import search_words
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.custodian.service.staff_credentials import DAY_MS, personal_group
 from p2pledger.custodian.service.staff_names import StaffNames, name_statement
@@ -26,7 +26,7 @@ _TITLES = frozenset({"dr", "dra", "dott", "ssa", "prof", "med", "md", "phd", "rn
 
 def is_named(typed: str, name: str) -> bool:
     """Return whether somebody has typed a whole name, or at least two whole words of it. Titles do not count."""
-    wanted, words = (Demographics(one.replace("\u0131", "i")).words - _TITLES for one in (typed, name))
+    wanted, words = (search_words(one) - _TITLES for one in (typed, name))
     is_whole = bool(words) and "".join(typed.split()) == "".join(name.split())  # Japanese names need no space.
     return is_whole or (wanted <= words and len(wanted) >= min(2, len(words)) > 0)
 

@@ -19,6 +19,7 @@ from p2pledger.custodian.deciding_state import own_row
 from p2pledger.custodian.people.directory import TypedNumber
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
+from p2pledger.custodian.service.name_search import search_words
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.health import state_keys
 from p2pledger.health.consent.purposes import Purpose
@@ -40,7 +41,7 @@ from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.errors import Outage
-from p2pledger.portal.staff.patient_names import PatientNames, begins, identifies, search_words
+from p2pledger.portal.staff.patient_names import PatientNames, begins, identifies
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn

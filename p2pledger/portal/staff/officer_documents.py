@@ -78,7 +78,7 @@ class OfficerDocuments:
         except InvalidInput as error:
             raise InvalidInput(
                 "the PDF's font cannot write this text; save the web page and print that, "
-                "or ask your operator to give this server a TrueType font with --font (no font helps with Arabic "
+                "or ask your operator to name a TrueType font in staff.font or --font (no font helps with Arabic "
                 "or Hebrew)"
             ) from error
 

@@ -5,14 +5,13 @@ shown is read from the vault again, so an erased or corrected name never appears
 """
 
 import json
-import re
-import unicodedata
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import trio
 
+from p2pledger.custodian.service.name_search import search_words, unspaced_name
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
@@ -21,14 +20,7 @@ from p2pledger.records.version_history import last_versions
 _REFRESH_S = 5.0
 """How long a search waits for new batches to be indexed."""
 _BATCHES_AT_ONCE = 64
-_WORD = re.compile(r"\d{4}-\d\d(?:-\d\d)?|\w+")
 _SHOWN = ("resourceType", "name", "birthDate", "gender")
-
-
-def search_words(text: str) -> frozenset[str]:
-    """Split text into words and ISO dates, ignoring case and accents."""
-    letters = unicodedata.normalize("NFKD", text.casefold())
-    return frozenset(_WORD.findall("".join(one for one in letters if not unicodedata.combining(one))))
 
 
 def begins(wanted: frozenset[str], words: frozenset[str]) -> bool:
@@ -141,3 +133,4 @@ def _texts(value: object) -> Iterator[str]:
             yield from _texts(one)
     elif isinstance(value, dict):
         yield from _texts([value.get(part) for part in ("text", "family", "given")])
+        yield unspaced_name("".join(_texts(value.get("family"))), "".join(_texts(value.get("given"))))

@@ -143,3 +143,25 @@ async def test_past_the_limit_a_number_still_opens_a_chart_but_nobody_is_named(t
 def test_a_fragment_or_a_date_alone_lists_nobody() -> None:
     typed = ("Ot", "1980", BORN, "Ot 1980", "Ott 1981", "Ott", "Ott A 1980", f"O {BORN}")
     assert [one for one in typed if identifies(search_words(one), search_words(f"Ann Ott {BORN}"))] == [*typed[5:]]
+
+
+@pytest.mark.slow
+async def test_a_name_is_found_as_staff_would_type_it(tmp_path: Path, monkeypatch) -> None:
+    spellings = {
+        "Y\u0131lmaz, Ayşe": ["Ayse Yilmaz", "YILMAZ"],
+        "IŞIK, İPEK": ["İpek Iş\u0131k"],
+        "Sørensen, Łucja": ["Lucja Sorensen"],
+        "山田, 花子": ["山田花子", "山田\u3000花子"],
+        "أحمد, مُحَمَّد": ["محمد احمد"],
+        "כֹּהֵן, שרה": ["שרה כהן"],
+    }
+    async with doctor_in(tmp_path, monkeypatch) as doctor:
+        place = doctor.consoles.place
+        pid = place.people["ann"].did
+        for name, typed in spellings.items():
+            with place.tables.transaction() as rows:
+                DetailRows(rows).update(pid, Demographics(name, BORN))
+            for text in typed:
+                found = (await doctor.find(f"{text} {BORN}")).json()["matches"]
+                assert [one["key"] for one in found] == [pid.hex()], text
+            assert (await doctor.find(f"{name[0]} {BORN}")).json()["matches"] == []

@@ -1,19 +1,19 @@
 <!-- A CDA document: whom it is about, who wrote it, and its sections. -->
 <script lang="ts">
   import type { CdaDocument, CdaSection } from './cda'
-  import { dateText } from './fhir'
+  import { dateText, joinTexts } from './fhir'
   import Narrative from './Narrative.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const { cda }: { cda: CdaDocument } = $props()
   const told = chartWords.letter
   const patients = $derived(
-    cda.patients.map(({ name, birthDate }) => [name, birthDate && dateText(birthDate)].filter(Boolean).join(', ')),
+    cda.patients.map(({ name, birthDate }) => joinTexts([name, birthDate && dateText(birthDate)])),
   )
   const facts = $derived(
     [
       [told.about, patients.join('; ')],
-      [told.writtenBy, [...cda.authors, cda.custodian].filter(Boolean).join('; ')],
+      [told.writtenBy, joinTexts([...cda.authors, cda.custodian], '; ')],
       [told.writtenOn, cda.date && dateText(cda.date)],
     ].filter(([, value]) => value),
   )

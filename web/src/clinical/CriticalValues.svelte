@@ -5,7 +5,7 @@
   import EntryName from './EntryName.svelte'
   import { criticalOf, seriesOf } from './series'
   import When from './When.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const summary = getSummary()
   const critical = $derived(seriesOf(summary.chart.entries).flatMap(criticalOf))

@@ -3,7 +3,7 @@
   import { MediaQuery } from 'svelte/reactivity'
   import { locale } from '../language'
   import { type Series, linesOf } from './series'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const { series, size }: { series: Series; size: 'spark' | 'full' } = $props()
   const SPARK_POINTS = 12

@@ -6,7 +6,7 @@
   import { type Entry } from './entries'
   import EntryName from './EntryName.svelte'
   import When from './When.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const told = chartWords
   const { entries, label, detail = told.columns.details, step = Infinity }: { entries: readonly Entry[]; label: string; detail?: string; step?: number } = $props()

@@ -3,7 +3,7 @@
   import { concat } from '../core/bytes'
   import { ENDINGS } from '../core/records'
   import { saveAs } from '../files'
-  import { type Content, textOf } from './attachments'
+  import { type Content, exactTextOf, textOf } from './attachments'
   import CdaView from './CdaView.svelte'
   import { readFhirFile } from './document-sections'
   import type { Entry } from './entries'
@@ -11,12 +11,13 @@
   import Narrative from './Narrative.svelte'
   import PdfPages from './PdfPages.svelte'
   import QuotedSection from './QuotedSection.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const { content, entry }: { content: Content; entry: Entry } = $props()
   const told = chartWords.letter
   const type = $derived(content.mediaType.split(';')[0]!.trim())
   const isHtml = $derived(type === 'text/html' || type === 'application/xhtml+xml')
+  const isText = $derived(/^text\/(?!rtf)|json$|xml$/.test(type))
   /** Senders state many media types for CDA, so its content decides. */
   const isCda = $derived(!isHtml && /^[\s\xef\xbb\xbf\xfe\xff]*(?=<)[^]*<(\w+:)?ClinicalDocument\b/.test(String.fromCharCode(...content.data.subarray(0, 65_536).filter(Boolean))))
   /** HTML is saved as text, because a browser would run the scripts of a saved page. */
@@ -28,6 +29,7 @@
 
 {#snippet unexamined()}<p class="soft small unexamined">{told.unexamined}</p>{/snippet}
 
+{#if (isCda || isText) && exactTextOf(content) === null}<p class="note warning">{told.guessed}</p>{/if}
 <svelte:boundary {failed}>
   {#if isCda}
     {#await import('./cda').then(({ readCda }) => readCda(textOf(content), told.omitted)) then cda}
@@ -61,7 +63,7 @@
     {:catch}
       {@render failed()}
     {/await}
-  {:else if /^text\/(?!rtf)|json$|xml$/.test(type)}
+  {:else if isText}
     {#await readFhirFile(content, entry).catch(() => null) then document}
       {#if document?.sections.length}
         {#each document.sections as section (section)}

@@ -17,7 +17,7 @@
 </script>
 
 {#each notes.filter((one) => one.entries.length) as { text, entries } (text)}
-  <div class="note warning small">
+  <div class="note small">
     <p>{text}</p>
     {#each entries as entry (entry.record)}
       <p><EntryName {entry} /> <Badges badges={entry.badges.filter((one) => one.tone)} /> <When {entry} /></p>

@@ -3,7 +3,7 @@
   import { getAbortSignal } from 'svelte'
   import { type Bytes } from '../core/bytes'
   import { words } from '../words'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const { data }: { data: Bytes } = $props()
   const told = chartWords.letter

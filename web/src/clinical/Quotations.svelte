@@ -4,7 +4,7 @@
   import { getSummary } from './context'
   import type { Quotation } from './documents'
   import EntryName from './EntryName.svelte'
-  import { dateText } from './fhir'
+  import { dateText, joinTexts } from './fhir'
   import QuotedSection from './QuotedSection.svelte'
   import { clinicalWords } from './words'
 
@@ -18,7 +18,7 @@
     <p class={['small', hasFailed ? 'note warning' : 'soft']}>
       {section ? told.from : told.unread}
       <EntryName entry={document} /><Badges badges={document.badges.filter((one) => one.tone)} />
-      · {[document.source.name, dateText(document.date), section?.title].filter(Boolean).join(' · ')}
+      · {joinTexts([document.source.name, dateText(document.date), section?.title], ' · ')}
     </p>
     {#if birthDate && !summary.chart.mayBeBornOn(birthDate)}
       <p class="note alarm small">{told.otherBirth(dateText(birthDate))}</p>

@@ -8,7 +8,7 @@
   import LatestValues from './LatestValues.svelte'
   import { type Series, latestOf, previousOf, trendOf } from './series'
   import When from './When.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const { all }: { all: Series[] } = $props()
   const told = chartWords

@@ -7,7 +7,7 @@
   import EntryName from './EntryName.svelte'
   import { SECTIONS, SELECTORS } from './sections'
   import When from './When.svelte'
-  import { chartWords } from './chart-words'
+  import { chartWords } from './words'
 
   const told = chartWords
   const summary = getSummary()

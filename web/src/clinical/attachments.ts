@@ -78,14 +78,17 @@ export function attachmentsOf(entry: Entry): Attachment[] {
 
 const BY_FIRST_BYTES: [string[], string][] = [[['\xff\xfe', '<\0'], 'utf-16le'], [['\xfe\xff', '\0<'], 'utf-16be'], [['\xef\xbb\xbf'], 'utf-8']]
 
-/** Decode text in its declared character set. Hospital systems often send Windows-1252 without saying so. */
-export function textOf({ mediaType, data }: Content): string {
-  const start = String.fromCharCode(...data.subarray(0, 3))
+/** Decode text in its declared character set, or else as UTF-8. Null if that does not fit. */
+export function exactTextOf({ mediaType, data }: Content): string | null {
+  const start = String.fromCharCode(...data.subarray(0, 1024))
   const marked = BY_FIRST_BYTES.find(([signs]) => signs.some((one) => start.startsWith(one)))?.[1]
-  const declared = /^\s*<\?xml[^>]* encoding=["'](?!utf-16)([\w-]+)/i.exec(String.fromCharCode(...data.subarray(0, 200)))?.[1]
+  const declared = /^\s*(?:<\?xml[^>]* encoding|(?=<)[^]*<meta\s[^>]*charset)=["']?(?!utf-16)([\w-]+)/i.exec(start)?.[1]
   try {
     return new TextDecoder(marked ?? /charset="?([\w-]+)/.exec(mediaType)?.[1] ?? declared ?? 'utf-8', { fatal: true }).decode(data)
   } catch {
-    return new TextDecoder('windows-1252').decode(data)
+    return null
   }
 }
+
+/** Decode any text. Hospital systems often send Windows-1252 without saying so. */
+export const textOf = (content: Content): string => exactTextOf(content) ?? new TextDecoder('windows-1252').decode(content.data)

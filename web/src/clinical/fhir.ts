@@ -13,7 +13,11 @@ export function listOf<T>(value: Some<T>): T[]
 export function listOf(value: Json): Json[] {
   return value == null ? [] : [value].flat()
 }
-export const joinTexts = (parts: readonly unknown[], separator = ', '): string => [...new Set(parts.filter(Boolean))].join(separator)
+/** Join the distinct parts. A line with Arabic or Hebrew is isolated, or it would pull the next part's number to its other side. */
+export function joinTexts(parts: readonly unknown[], separator = ', '): string {
+  const distinct = [...new Set(parts.filter(Boolean))]
+  return distinct.map((one) => (distinct.length > 1 ? String(one).replace(/^.*[\u0590-\u08ff].*/gm, '\u2068$&\u2069') : one)).join(separator)
+}
 export const codesOf = (concepts: Some<CodeableConcept | string>): string[] => listOf(concepts).flatMap((one) => (typeof one === 'string' ? one : listOf(one.coding).flatMap((coding) => coding.code ?? [])))
 /** Translate a code. One that the table lacks is shown as it is. */
 export const termOf = (table: Record<string, string>, code: string): string => (Object.hasOwn(table, code) ? table[code]! : String(code))
@@ -102,8 +106,10 @@ export function identityOf(patient: Partial<Patient>): Identity {
   const current = names.filter((one) => !['old', 'maiden'].includes(one.use ?? '') && !one.period?.end)
   const name = current.find((one) => one.use === 'official') ?? current[0] ?? names[0] ?? {}
   const numbers = listOf(patient.identifier).filter((one) => one?.value && one.use !== 'old')
+  // In Chinese, Japanese and Korean script, the family name comes first.
+  const parts = /^[\u3040-\ud7a3]/.test(name.family ?? '') ? [name.family, name.given] : [name.given, name.family]
   return {
-    name: String((!name.family && name.text) || [...listOf(name.given), name.family].filter(Boolean).join(' ')),
+    name: String((!name.family && name.text) || parts.flat().filter(Boolean).join(' ')),
     birthDate: String(patient.birthDate ?? ''),
     gender: patient.gender ? termOf(clinicalWords.genders, patient.gender) : '',
     number: String((numbers.find((one) => listOf(one.type?.coding).some((coding) => coding?.code === 'MR')) ?? numbers[0])?.value ?? ''),

@@ -12,7 +12,7 @@
   import { type Patient } from './patient.svelte'
   import { vaultSource } from './sources'
   import Unlock from './Unlock.svelte'
-  import { chartWords } from '../clinical/chart-words'
+  import { chartWords } from '../clinical/words'
 
   const { patient, lines }: { patient: Patient; lines: Line[] } = $props()
   const UNFOLDED_MAX = 20

@@ -5,7 +5,7 @@
   import Title from '../parts/Title.svelte'
   import { Declined } from './server'
   import { told } from './words'
-  import { chartWords } from '../clinical/chart-words'
+  import { chartWords } from '../clinical/words'
 
   interface Ailment { member: string | null; reason: string; remedy: string }
   type Cell = string | number | boolean | null

@@ -12,7 +12,7 @@
   import { Declined, FACTOR_NEEDED, type Me, SIGNED_OUT, signInAgain } from './server'
   import { type WholeChart } from './whole-chart.svelte'
   import { told } from './words'
-  import { chartWords } from '../clinical/chart-words'
+  import { chartWords } from '../clinical/words'
 
   /** `id` is what the practitioner has typed to find the patient. */
   const { me, whole, id, onclose }: { me: Me; whole: WholeChart; id: string; onclose: () => void } = $props()

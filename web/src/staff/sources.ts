@@ -39,9 +39,10 @@ export async function findPatient(reader: Reader, typed: string): Promise<Found>
   const query = isNumber ? `identifier=${escaped(text)}` : text.split(/[\s,]+/).map((word) => `${isDate(word) || /^\d{4}$/.test(word) ? 'birthdate' : 'name'}=${escaped(word)}`).join('&')
   // The gateway breaks the glass for one patient, never for everybody who has some name.
   const asker = reader.reason !== null && !isNumber ? { ...reader, purpose: 'TREAT', reason: null } : reader
-  const { status, body } = await ownGateway(asker)(`Patient?${query}&_count=${MATCHES_MAX}`)
-  if (status >= 500 && found.matches.length) return { ...found, isGatewaySilent: true }
-  if (status !== 200 && status !== 403) throw new Declined(status, told.charts.searchFailed(String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')))
+  const { status, body } = await ownGateway(asker)(`Patient?${query}&_count=${MATCHES_MAX}`).catch((error) => (found.matches.length ? { status: 503, body: null } : Promise.reject(error)))
+  const hasFailed = status !== 200 && status !== 403
+  if (hasFailed && found.matches.length) return { ...found, isGatewaySilent: true }
+  if (hasFailed) throw new Declined(status, told.charts.searchFailed(String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')))
   const resources = resourcesOf(body)
   const matches = resources.filter((one) => one.resourceType === 'Patient').map((patient) => ({ key: `${found.gatewaySystem}|${patient.id}`, number: identityOf(patient).number, patient }))
   const further = found.matches.filter((one) => !matches.some(({ key }) => one.aliases?.includes(key)))

@@ -6,7 +6,7 @@
   import Due from './Due.svelte'
   import { type Duties } from './duties'
   import { told } from '../words'
-  import { chartWords } from '../../clinical/chart-words'
+  import { chartWords } from '../../clinical/words'
 
   const { duties, decision }: { duties: Duties; decision: Snippet<[Deletion]> } = $props()
   const PAGE = 10

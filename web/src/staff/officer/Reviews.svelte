@@ -12,7 +12,7 @@
   import KeptReason from './KeptReason.svelte'
   import Review from './Review.svelte'
   import { told } from '../words'
-  import { chartWords } from '../../clinical/chart-words'
+  import { chartWords } from '../../clinical/words'
 
   const { duties, sign, account }: { duties: Duties; sign: (operations: Value[]) => Promise<void>; account?: string } = $props()
   const PAGE = 10
