@@ -21,9 +21,9 @@
 
   const seen = ({ extents, otherwise }: Sight) => (amount(extents) === amount(otherwise) ? amount(extents) : told.conditional(amount(extents), amount(otherwise)))
 
-  /** Whether a new permission or else a new restriction is the only change, and the amounts are too coarse to show it. */
+  /** Whether a new permission or restriction is the only change, and the amounts are too coarse to show it. */
   const isSlight = (before: Sight, after: Sight) =>
-    seen(before) === seen(after) && after.through.some(isNew) !== after.limitedBy.some(isNew) && after.through.filter((id) => !isNew(id)).length === before.through.length
+    (seen(before) === seen(after) || after.extents[0] === 'some') && [...after.through, ...after.limitedBy].some(isNew) && after.through.filter((id) => !isNew(id)).length === before.through.length
 </script>
 
 <ul class="effects">
@@ -32,7 +32,7 @@
       <p><strong>{names.audience(patient, audience)}</strong></p>
       <p class="soft small">{told.for(purposesText(purposes))}</p>
       {#if before && isSlight(before, sight)}
-        <p>{sight.through.some(isNew) ? told.plus : told.minus}</p>
+        <p>{sight.through.some(isNew) ? `${told.plus} ${sight.limitedBy.some(isNew) ? told.thisRestriction : ''}` : told.minus}</p>
       {:else}
         {#if before && seen(before) !== seen(sight)}<p class="soft">{told.before(seen(before))}</p>{/if}
         <p>{(before ? told.after : isChange ? told.same : told.now)(seen(sight))}</p>
