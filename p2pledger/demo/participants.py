@@ -71,7 +71,7 @@ def now_ms() -> Millis:
 async def all_clients(stage: DemoStage) -> AsyncIterator[None]:
     """Open a client for each organisation, which prefers that organisation's own node."""
     async with AsyncExitStack() as stack:
-        for name, _ in MEMBERS:
+        for name in stage.organisations:
             stage.clients[name] = await client_of(stack, stage, stage.organisations[name].account, name)
         yield
 

@@ -10,11 +10,11 @@ from typing import Any
 from playwright.sync_api import Browser
 
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.demo.keys import generate_threshold_key
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, enter, now_ms
+from p2pledger.demo.participants import DAY_MS, A, B, DemoStage, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.r4_server import R4Server
 from p2pledger.demo.reference.browsing import approving_devices, cluster_of
+from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan, Region, open_region
 from p2pledger.demo.staff import (
     CLERK,
@@ -118,7 +118,7 @@ class Hospitals:
             async with all_clients(stage):
                 receipt = await stage.submit(stage.clients[A], ContractPropose("two", deployment(policy)))
                 proposal = next(one for one in events_of(receipt.executed) if isinstance(one, ProposalMade))
-                for name, _ in MEMBERS[1:]:
+                for name in stage.cluster.names[1:]:
                     with suppress(Refused):  # The votes before this one were enough.
                         await stage.clients[name].submit(CastVote(proposal.number, True))
 
@@ -130,8 +130,6 @@ class Hospitals:
 
 
 async def _register(stage: DemoStage, wallet: Wallet) -> None:
-    async with all_clients(stage):
-        await generate_threshold_key(stage)
     for hospital in (A, B):
         stage.patient[hospital] = wallet.at(stage.organisations[hospital].organisation)
         await enter(stage, stage.patient[hospital], "patient", hospital)
@@ -149,7 +147,6 @@ def two_hospitals(browser: Browser, folder: Path, results: int, *, are_connected
     settings["staff.own_process"] = are_connected  # These tests stop the vault services.
     plan = Plan(
         modes=["vault", "overlay"],
-        validators=4,
         rules=3,
         parameters=PARAMETERS | {"default_policy": "deny"},
         settings=settings,
@@ -158,6 +155,7 @@ def two_hospitals(browser: Browser, folder: Path, results: int, *, are_connected
         stage, values = stage_of(cluster_of(region), folder), charts.results(results)
         world = World(stage, {name: f"{one.portal}/" for name, one in region.hospitals.items()})
         found = Hospitals(region, world, Wallet(secrets.token_bytes(32)), browser, region.lakeside.systems.server)
+        until(lambda: any(region.city.home.glob("shares/share-*")), "the validators have a threshold key")
         run(_register, stage, found.wallet)
         found.import_identifier(A, region.city.record_numbers, PATIENT_NUMBER, stage.patient[A])
         found.import_identifier(B, region.lakeside.upstream, "erika", stage.patient[B])

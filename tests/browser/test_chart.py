@@ -21,7 +21,7 @@ from tests.browser import charts
 from tests.browser.hospitals import SECOND_NUMBER, Hospitals, two_hospitals
 from tests.browser.visitor import SCREENSHOTS, Visitor
 
-pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]  # The first test also starts eleven servers.
+pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]  # The first test also starts both hospitals.
 
 RESULTS = int(os.environ.get("CHART_RESULTS", "1100"))
 ALLERGENS = {A: "Penicillin", B: "Latex"}

@@ -11,7 +11,8 @@ from p2pledger.custodian.service.patient_reviews import ReviewRows
 from p2pledger.demo.participants import A
 from p2pledger.demo.staff import tables_of
 from p2pledger.primitives.crypto import sha256
-from tests.browser.test_joining import hospital, staff  # noqa: F401
+from tests.browser.hospital import hospital_in
+from tests.browser.test_joining import staff  # noqa: F401
 
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
 MRN, NATIONAL = "https://city.example/mrn", "urn:oid:2.999.1"
@@ -21,6 +22,12 @@ ADMITTED = (
     ("1003", "Vos, Cem", "1991-07-02", "756.1"),
     ("1004", "Vos, Cem", "1991-07-02", "756.2"),
 )
+
+
+@pytest.fixture(scope="module")
+def hospital(tmp_path_factory):
+    with hospital_in(tmp_path_factory.mktemp("duplicates"), modes=["overlay"], validators=1) as running:
+        yield running
 
 
 def test_a_clerk_tells_two_people_apart_and_merges_a_duplicate(hospital, staff):  # noqa: F811

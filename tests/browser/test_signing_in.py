@@ -25,7 +25,7 @@ IN_STORE = """([action, names]) => new Promise((done) => indexedDB.open('p2pledg
 
 @pytest.fixture(scope="module")
 def hospital(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospital]:
-    with hospital_in(tmp_path_factory.mktemp("signing-in"), rules=4) as running:
+    with hospital_in(tmp_path_factory.mktemp("signing-in"), rules=4, validators=2) as running:
         yield running
 
 
