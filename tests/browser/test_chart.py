@@ -144,8 +144,6 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     doctor, asked = hospitals.doctor(hospital), list[str]()
     doctor.page.on("request", lambda request: asked.append(request.url))
     breaks_the_glass(doctor, PATIENT_NUMBER if hospital == A else SECOND_NUMBER)
-    if hospital == B:
-        doctor.press("Open the chart of")
     waits_for_summary(doctor, ALLERGENS[hospital], f"emergency at {hospital}")
     assert sum(url.endswith("/staff/gateway") for url in asked) <= 5, "each of these is an emergency access"
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \(1\d\d\)"))
