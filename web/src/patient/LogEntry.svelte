@@ -2,7 +2,7 @@
 <script lang="ts">
   import { hex } from '../core/bytes'
   import { Code } from '../core/errors'
-  import { type Line } from '../core/log'
+  import { type Line, isByGateway } from '../core/log'
   import { reasonAmong } from '../core/reasons'
   import { fetchSlips } from '../core/vault'
   import Reason from '../parts/Reason.svelte'
@@ -14,11 +14,12 @@
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
-  import ShownRecords from './ShownRecords.svelte'
+  import Unfolding from './Unfolding.svelte'
 
   const { person, patient, lines }: { person: Person; patient: Patient; lines: Line[] } = $props()
   const allowed = $derived(lines.filter((one) => outcomeOf(one) !== 'refused'))
   const line = $derived(allowed.find((one) => !one.isEmpty) ?? allowed[0] ?? lines[0]!)
+  const listed = $derived((allowed.length ? allowed : lines).filter((one) => isByGateway(one) || (one.scope && !one.decision && one.records && !one.isEmpty && one.basis !== 'owner')))
   const objected = $derived(lines.find((one) => one.decision === Code.objection)?.consent)
   const told = words.entry
   const { view, explanations } = $derived(patient)
@@ -51,7 +52,9 @@
   <p>{reviewOf(view, line)}</p>
   <p class="soft">{shown.moment(line.timeMs)} · {line.basis === 'proxy' ? words.looked.onBehalf : purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
   {#if line.isUnproven}<p class="soft small">{words.looked.gap.unproven}</p>{/if}
-  <ShownRecords {patient} lines={allowed.length ? allowed : lines} />
+  {#if listed.length && patient.ledger.hasVault(patient.persona.organisation)}
+    <Unfolding title={words.leases.title}>{#snippet children({ ShownRecords })}<ShownRecords {patient} lines={listed} />{/snippet}</Unfolding>
+  {/if}
   {#if lines.length > 1}
     <details bind:open={isOpen}>
       <summary>{told.lines(lines.length)}</summary>

@@ -11,7 +11,7 @@
   import LogEntry from './LogEntry.svelte'
   import LogGap from './LogGap.svelte'
   import { type Person } from './person.svelte'
-  import Shown from './Shown.svelte'
+  import Unfolding from './Unfolding.svelte'
   import { hasGaps } from './view'
 
   const { person }: { person: Person } = $props()
@@ -57,7 +57,9 @@
 <p class="limits">{told.limits} {words.entry.source}</p>
 {#each person.patients as patient (patient.id)}
   {#if person.hasSeveral && (patient.explanations.isAvailable || patient.view.history?.length)}<h2>{patient.house.name}</h2>{/if}
-  <Shown {patient} />
+  {#if patient.ledger.hasVault(patient.persona.organisation)}
+    <Unfolding title={told.details.title}>{#snippet children({ Shown })}<Shown {patient} />{/snippet}</Unfolding>
+  {/if}
   <History {patient} />
 {/each}
 
