@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import Browser, Playwright, expect, sync_playwright
 
 from p2pledger.demo.portal import PARAMETERS, live_story, served_pages
+from p2pledger.demo.reference.patients import accept_unclassified_samples
 from p2pledger.demo.reference.region import Plan
 from p2pledger.wallet.keyring import Wallet
 from tests.browser import browsers
@@ -72,6 +73,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     parameters = PARAMETERS | {"default_policy": "deny"}
     plan = Plan(modes=["vault"], validators=4, parameters=parameters, settings={"notices": None})
     with world_in(tmp_path_factory.mktemp("pages"), plan) as found:
+        accept_unclassified_samples(found.region.city)
         run(live_story, found.stage)
         found.publish_names()
         yield found

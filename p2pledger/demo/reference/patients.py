@@ -37,15 +37,20 @@ def add_shared_patient(region: Region) -> Person:
     """Add a patient of both hospitals, who has joined both with one wallet. His national number links his charts."""
     sample, *history = resources_of(bundle_of("Fidel_Bins"))
     stay = resources_of(ward_bundle(SHARED_AT_CITY))
-    for hospital in region.hospitals.values():  # The built-in tables lack a third of the sample's codes.
-        (hospital.home / "labels").mkdir(0o700, exist_ok=True)
-        (hospital.home / "labels" / "settings.toml").write_text("unclassified_percent_max = 50\n")
+    for hospital in region.hospitals.values():
+        accept_unclassified_samples(hospital)
     region.city.keep(stay)
     region.lakeside.keep([numbered(sample, SHARED_AT_LAKESIDE), *history])
     region.lakeside.store(SHARED_AT_LAKESIDE, resources_of(clinic_bundle()))
     patient = region.city.join(SHARED_AT_CITY)
     region.lakeside.join(SHARED_AT_LAKESIDE, patient)
     return patient
+
+
+def accept_unclassified_samples(hospital: Hospital) -> None:
+    """Tell `doctor` to accept that the built-in tables lack a third of the codes in the sample charts."""
+    (hospital.home / "labels").mkdir(0o700, exist_ok=True)
+    (hospital.home / "labels" / "settings.toml").write_text("unclassified_percent_max = 50\n")
 
 
 def add_hidden_visit(hospital: Hospital) -> Person:
