@@ -109,6 +109,10 @@ class FindPerson(Record, frozen=True, tag=10):
     value: Name
 
 
+PID_SYSTEM = "urn:p2pledger:own-pid"
+"""In `ListIdentifiers`, the system of a value that is a pid in hexadecimal. Release 0.4.0 finds nobody by it."""
+
+
 class ListIdentifiers(Record, frozen=True, tag=60):
     """Given one identifier of a patient, list all of them. Reply: IdentifiersReply, empty for an unknown patient."""
 

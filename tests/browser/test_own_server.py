@@ -16,6 +16,7 @@ from p2pledger.demo.reference.browsing import approving_devices
 from p2pledger.demo.reference.hospital import Hospital
 from p2pledger.demo.reference.region import Plan, Region, open_region
 from p2pledger.demo.staff import CLERK, NAMED_STAFF_LIST, NURSE, OFFICER, PEOPLE, PRACTITIONER
+from p2pledger.wallet.keyring import Wallet
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.charts import NATIONAL_NUMBERS
 from tests.browser.conftest import Visit
@@ -207,6 +208,25 @@ def test_she_asks_for_a_deletion_blocks_a_stranger_and_takes_the_block_along(reg
     patient.go(A)
     patient.sees("My results")
     patient.misses("you have not blocked")
+
+
+def test_a_chart_that_nobody_has_read_since_her_admission_opens_at_every_way_in(region: Region, person: Visit) -> None:
+    """Nobody types her record number, by which the gateway would first find her on the FHIR server."""
+    city = region.city
+    city.keep(charts.plain("1004", "Işık"), known_as("900-5", charts.plain("1005", "Eva")), charts.plain("1006", "Uma"))  # noqa: RUF001
+    wallet = Wallet.load(city.join("1006").file)
+    for hospital, text in ((city, "Isik Sample 14.3.1980"), (region.lakeside, "900-5 14.3.1980")):
+        doctor = person(PRACTITIONER, hospital)
+        doctor.sees("Patient's number")
+        breaks_the_glass(doctor, text)
+        if hospital is city:
+            doctor.press("Open the chart of")
+        doctor.sees("Potassium")
+        doctor.page.close()
+    patient = person()
+    patient.restores(wallet.phrase)
+    patient.go("My results")
+    patient.sees("Potassium")
 
 
 def test_an_emergency_finds_a_stranger_and_opens_without_the_own_gateway(region: Region, person: Visit) -> None:

@@ -20,7 +20,7 @@ from p2pledger.custodian.service.patient_details import Demographics
 from p2pledger.custodian.service.patient_index import Identifier
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.vault import Vault
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
 from p2pledger.wallet.keyring import Custodian
 
 _DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")
@@ -121,6 +121,9 @@ class PatientDirectory:
 
         Without a system it tries all, apart from FHIR ids, which are not identifiers to a FHIR client.
         """
+        if system == PID_SYSTEM and (pid := TypedNumber(None, value).pid) is not None:
+            with self._patients() as patients:
+                return patients.index.identifiers(pid)
         found = self.find(TypedNumber(system, value)) or ([] if system else self.find(TypedNumber(None, value)))
         with self._patients() as patients:
             servers = frozenset() if system else Naming.load(patients.rows).server_systems

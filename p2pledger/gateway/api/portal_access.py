@@ -91,7 +91,9 @@ class PortalAccess:
             return encode(PortalAnswer(200, self.directory.people.encode()))
         if signed.read.target.startswith(ENROL_TARGET):
             number = TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET)))
-            if self.directory.enrolment is not None:
+            if number.pid is not None:
+                await self.directory.patient(number.pid)
+            elif self.directory.enrolment is not None:
                 await self.directory.enrolment.enrol_by_number(number.system, number.value)
             return encode(PortalAnswer(204, b""))
         if signed.read.target == SOURCES_TARGET:

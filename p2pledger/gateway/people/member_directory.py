@@ -31,7 +31,7 @@ from p2pledger.http.errors import RequestError
 from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
 from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
 
 _CACHED_MS = 60_000
@@ -124,14 +124,21 @@ class MemberDirectory:
         return (await self._patients.get((organisation, system, patient), now_ms, ask))[0]
 
     async def patient(self, pid: bytes, purpose: str = "") -> str | None:
-        """Return the id by which the upstream server knows a patient, as the reverse of `pid_for`."""
+        """Return the id by which the upstream server knows a patient, as the reverse of `pid_for`.
+
+        An admission gives her a pid before any request has named her Patient, which is then found by her numbers.
+        """
         found = await self.custodian.identifier(self.people, pid)
+        if found is None and self.enrolment is not None:
+            for entry in await self.enrolment.with_identifiers(await self.custodian.identifiers(PID_SYSTEM, pid.hex())):
+                await self.enrolment.enrol_at_first_sight(entry.id)
+                found = await self.custodian.identifier(self.people, pid)
         return found if found is not None and await self.pid_for(found, purpose) == pid else None
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
         """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
         system, _, value = token.rpartition("|")
-        if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
+        if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX or system == PID_SYSTEM:
             return ()
         return await self.custodian.identifiers(system, value)
 

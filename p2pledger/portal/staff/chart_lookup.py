@@ -26,6 +26,7 @@ from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity, Organisation
 from p2pledger.http.client import RESPONSE_BYTES_MAX
 from p2pledger.http.portal_wire import (
+    ENROL_TARGET,
     PEOPLE_TARGET,
     READER_TARGET,
     SOURCES_TARGET,
@@ -188,6 +189,10 @@ class ChartLookup:
         """Add what our own gateway has of a patient's chart."""
         pid, system = patient.did, await self._gateway_system(person, call)
         place.fhir_id = None if system is None else await self._identifier(system, pid)
+        if system is not None and place.fhir_id is None:  # She may have been admitted, and never been read since.
+            with suppress(UnknownRequest):
+                await self._send(person, call, ENROL_TARGET + pid.hex())
+            place.fhir_id = await self._identifier(system, pid)
         if place.fhir_id is not None:
             merged = await self._merged_members(person, call)
             place.merged = [one.hex() for one in merged if one != patient.organisation]

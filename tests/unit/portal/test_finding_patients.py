@@ -54,6 +54,13 @@ async def test_the_consoles_find_patients_whom_no_gateway_has_seen(tmp_path):
         place.behind.put(person("9", id="later"))
         assert (await desk("later"))["pid"] == new is not None
 
+        await call(*clerk, "desk/enrol", patient="11")
+        await call(*clerk, "desk/draft", patient="11", kind="claim")  # This waits for the chain.
+        unread = (await desk("11"))["pid"]
+        place.behind.put(person("11", id="unread"))
+        chart = (await search(unread, "BTG", "unconscious"))["exact"]
+        assert chart["fhirId"] == "unread", "a search by name opens her chart by her pid, too"
+
         operator = await consoles.signed_in("root")
         assert (await operator.post("/staff/doctor")).json() == {}
         object.__setattr__(gateway, "base", f"http://127.0.0.1:{await free_port()}")
