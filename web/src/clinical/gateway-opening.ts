@@ -68,8 +68,9 @@ class FewSearches {
   /** One search suffices unless there are many letters. Then each type is searched for its newest. */
   private async *letters(wanted: Wanted): AsyncGenerator<Page> {
     if (this.source.wasSearched('letters')) return yield* this.source.load(wanted)
+    // The gateway adds the Patient in any case, and that is a second access unless it was asked for.
     const { status, body } = await this.get(
-      `Patient/${this.patient}/$everything?_type=${typesOf('letters').join()}&_count=50`,
+      `Patient/${this.patient}/$everything?_type=Patient,${typesOf('letters').join()}&_count=50`,
     )
     const resources = resourcesOf(body)
     if (status !== 200 || nextOf(body) || resources.some(isWarning)) return yield* this.source.load(wanted)
