@@ -213,7 +213,7 @@ def test_she_asks_for_a_deletion_blocks_a_stranger_and_takes_the_block_along(reg
 def test_a_chart_that_nobody_has_read_since_her_admission_opens_at_every_way_in(region: Region, person: Visit) -> None:
     """Nobody types her record number, by which the gateway would first find her on the FHIR server."""
     city = region.city
-    city.keep(charts.plain("1004", "Işık"), known_as("900-5", charts.plain("1005", "Eva")), charts.plain("1006", "Uma"))  # noqa: RUF001
+    city.keep(charts.plain("1004", "Işık"), known_as("900-5", charts.plain("1005", "Eva")), charts.plain("1006", "Uma"))
     wallet = Wallet.load(city.join("1006").file)
     for hospital, text in ((city, "Isik Sample 14.3.1980"), (region.lakeside, "900-5 14.3.1980")):
         doctor = person(PRACTITIONER, hospital)
