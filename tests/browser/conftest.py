@@ -82,7 +82,11 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 @pytest.fixture(scope="package")
 def by_files(world: World) -> Iterator[dict[str, str]]:
     """The addresses of a further portal, which reaches no vault, so that its users exchange files with the desk."""
+    city = world.region.city
+    portal = city.settings["portal"]
+    city.configure({"portal": None})  # Otherwise the command would find the vault in the settings.
     with served_pages(world.stage) as addresses:
+        city.configure({"portal": portal})
         yield addresses
 
 
