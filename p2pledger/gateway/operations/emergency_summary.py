@@ -5,7 +5,10 @@ first, and the log gets the entry later.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+
+import trio
 
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
@@ -27,6 +30,8 @@ from p2pledger.vault.custodian_wire import PreparedReply
 
 _TRIES = 3
 """How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
+_LINKS_S = 2.0
+"""How long an opening waits to learn of a merge that only the FHIR server knows."""
 _CONSENTS_UNKNOWN = Fault(
     503,
     "transient",
@@ -60,6 +65,9 @@ class EmergencySummaries:
             if failure.fault is not NOT_FOUND:
                 raise
             return None
+        # A duplicate's ban on emergency access holds too, but the summary must open while the FHIR server is down.
+        with trio.move_on_after(_LINKS_S), suppress(RequestError, Unavailable, PeerFault):
+            await self.directory.merged(patient)
         requests = await self._plan(requester, pid)
         try:
             grant, content = await self._open_with_decision(requester, pid, requests)

@@ -13,12 +13,12 @@ from p2pledger.vault.judge_wire import GetChartNames
 from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
-from tests.privacy.oracle.consents import Consent
-from tests.privacy.oracle.queries import Search
+from tests.privacy.oracle.consents import Consent, Merge
+from tests.privacy.oracle.queries import Search, Summary
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Suspend, Wait
+from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Join, Suspend, Wait
 
 pytestmark = pytest.mark.slow
 _RESULTS = (
@@ -92,3 +92,12 @@ def test_an_internal_error_of_the_vault_service_does_not_look_like_a_refusal(mon
 
     monkeypatch.setattr(CustodianDispatcher, "answer", failing_for_charts)
     assert play(Case(_START, (_SEARCH,))).exchanges[0].status == 503
+
+
+@pytest.mark.parametrize(("outage", "status"), [(None, 403), ("quorum", 403), ("upstream", 200)])
+def test_an_emergency_summary_respects_the_ban_of_a_duplicate_that_the_server_reveals(outage, status):
+    charts = Chart("ann", OURS, "ann", has_emergency_summary=True), Chart("twin", OURS, "twin")
+    start = State(_START.settings, charts, (*_START.records, Record("Patient", "twin", "twin")))
+    ban, merge = Grant(Consent(1, "twin", reader=OURS, forbids_glass=True)), Join(Merge(2, "ann", "twin", "links"))
+    steps = _SEARCH, ban, Fail(outage), merge, Ask(Caller("dr-weber", purpose="BTG"), Summary("ann"))
+    assert play(Case(start, steps)).exchanges[-1].status == status
