@@ -4,7 +4,7 @@ from tests.privacy.generators.cases import SCENES, generate
 from tests.privacy.runner import Result, run_case
 from tests.privacy.vendors import excuses, with_vendor
 
-SHORT_RUN = {"ward": 2, "vault-ward": 1, "stays": 1} | {
+SHORT_RUN = {"ward": 2, "vault-ward": 1, "stays": 1, "protection": 2} | {
     "overlay": 5,
     "vault": 1,
     "at": 1,
@@ -26,6 +26,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "feed": 8,
     "stays": 8,
     "long-chart": 6,
+    "night-shift": 4,
     "protection": 6,
     "vault-feed": 3,
     "vault-ways": 4,
@@ -36,8 +37,13 @@ VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))
 
 
 def turn_of(mode: str, seed: int) -> float:
-    """Return when a case runs. The modes take turns, and the scenes come early, because each tries so much."""
-    return seed / (100 if mode in SCENES else LONG_RUN[mode])
+    """Return when a case runs. The modes take turns, and the scenes come early, because each tries so much.
+
+    The first four seeds of a scene have most of its variants.
+    """
+    if mode not in SCENES:
+        return seed / LONG_RUN[mode]
+    return (seed - 2) / 400 if seed < 4 else seed / 100
 
 
 def run_seed(mode: str, seed: int, vendor: str = "") -> Result:

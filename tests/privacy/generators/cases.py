@@ -14,7 +14,17 @@ from tests.privacy.generators.documents import add_documents
 from tests.privacy.generators.label_changes import add_label_changes
 from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
-from tests.privacy.generators.scenes import blackout, crowd, feed, long_chart, protection, stays, vault_feed, vault_ways
+from tests.privacy.generators.scenes import (
+    blackout,
+    crowd,
+    feed,
+    long_chart,
+    night_shift,
+    protection,
+    stays,
+    vault_feed,
+    vault_ways,
+)
 from tests.privacy.generators.script import Script
 from tests.privacy.generators.ward import WARD_MODES, generate_ward
 from tests.privacy.oracle.records import OURS, THEIRS, Chart
@@ -22,7 +32,7 @@ from tests.privacy.oracle.state import MODES, Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
-SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways}
+SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 
 
 def generate(mode: str, seed: int) -> Case:

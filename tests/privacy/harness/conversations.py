@@ -127,6 +127,8 @@ class Conversation:
         if search.patient and search.names_patient_by == "identifier":
             name = "identifier" if search.type == "Patient" else "patient.identifier"
             parameters.append((name, f"{resources.CHART_NUMBERS}|{search.patient}"))
+        if search.on_list:
+            parameters.append(("_list", search.on_list.id))
         if join := search.join:
             reference = queries.INCLUDES[join.source, join.element]
             start = f"_has:{join.other}:{reference}:" if join.is_reverse else f"{reference}:{join.other}."
@@ -240,9 +242,10 @@ class Conversation:
         if self._installation.settings.in_vault(OURS):
             body, headers = with_vault_version(self._installation, message.record, (body, headers))
         request = message.method, message.target, body
-        if message.beside:
-            other = _entry(*self._creating(queries.Create(message.beside)), {})
-            request, headers = ("POST", "/", _transaction([_entry(*request, headers), other])), {}
+        if message.beside or message.entries > 1:
+            entries = [_entry(*request, headers)] * message.entries
+            entries += [_entry(*self._creating(queries.Create(message.beside)), {})] if message.beside else []
+            request, headers = ("POST", "/", _transaction(entries)), {}
         headers |= {"prefer": f"return={message.prefer}"} if message.prefer else {}
         async with trial(self._installation, message) as effects, trio.open_nursery() as nursery:
             for _ in range(message.times):

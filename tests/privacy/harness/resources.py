@@ -61,7 +61,9 @@ def resource(record: Record, server: str, gateway: str) -> Resource:
         ]
         patients = patients[:1]
     for chart in patients:
-        if record.type in PATIENT_ELEMENTS and (record.type != "Provenance" or not record.links):
+        if record.type == "List" and record.members:
+            _put(found, "entry[].item", {"reference": f"{prefix}Patient/{chart}"})
+        elif record.type in PATIENT_ELEMENTS and (record.type != "Provenance" or not record.links):
             _put(found, PATIENT_ELEMENTS[record.type], {"reference": f"{prefix}Patient/{chart}"})
     _date(found, record)
     _describe(found, record)

@@ -19,6 +19,7 @@ from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
 from tests.privacy.oracle.transcript import Effect
 
 _REFERENCES = {
+    "List.item": "entry.item",
     "based-on": "basedOn",
     "derived-from": "derivedFrom",
     "has-member": "hasMember",

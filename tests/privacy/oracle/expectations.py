@@ -356,6 +356,8 @@ def _lists_directory(query: queries.Query, record: Record, referrers: Iterable[R
 
 
 def _passes(record: Record, search: queries.Search) -> bool:
+    if search.on_list and record.id not in search.on_list.members:
+        return False
     return all(value in _values(record, name, value) for name, value in search.filters)
 
 

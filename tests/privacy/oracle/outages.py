@@ -49,12 +49,11 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
         and isinstance(exchange.ask.query, queries.Search | queries.Everything)
     ):
         down -= {"other member"}
+    if _opens_emergency_summary(exchange):  # The vault service has it.
+        down -= {"upstream"}
     if not down or (down == {"node"} and settings.mode in ("overlay", "vault") and not settings.nodes_are_old):
         return False
-    chart = state.chart(exchange.query.patient) if isinstance(exchange.query, queries.Summary) else None
-    needs_no_keys = settings.mode == "overlay" or (
-        settings.mode == "vault" and chart and chart.has_emergency_summary and exchange.ask.caller.purpose == "BTG"
-    )
+    needs_no_keys = settings.mode == "overlay" or (settings.mode == "vault" and _opens_emergency_summary(exchange))
     if not needs_no_keys or state.has_slept or settings.nodes_are_old or why_closed(judge, exchange):
         return True
     if isinstance(exchange.query, queries.Export) or _needs_quorum(exchange) or _waits_for_chain(judge, exchange):
@@ -62,6 +61,11 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
     if "custodian" in down and _was_answered_before(judge, exchange):
         down -= {"custodian"}
     return not down <= _OF_THE_LEDGER
+
+
+def _opens_emergency_summary(exchange: Exchange) -> bool:
+    chart = exchange.state.chart(exchange.query.patient) if isinstance(exchange.query, queries.Summary) else None
+    return chart is not None and chart.has_emergency_summary and exchange.ask.caller.purpose == "BTG"
 
 
 def awaits_listing(exchange: Exchange) -> bool:

@@ -63,6 +63,8 @@ class Search:
     """Whether `include` applies to the included records too."""
     latest: int | None = None
     """If given, this is `$lastn` with that `max`."""
+    on_list: Record | None = None
+    """The List that `_list` names, whose members are the patients to find."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,6 +228,8 @@ class Message:
     is_repeat: bool = False
     times: int = 1
     """How often it is sent at the same moment."""
+    entries: int = 1
+    """How often one transaction has it."""
     beside: Record | None = None
     """A record that is created in the same transaction."""
     mishap: Mishap | None = None

@@ -54,6 +54,7 @@ def _fill(stage: Stage, names: list[str]) -> None:
         stage.add("Appointment", "ann", label, chart=None, day=None, members=members)
     for label in (None, "PSY"):
         stage.add("Device", "ann", label, chart=None, day=None)
+    stage.add("List", "ann", chart=None, day=None, members=("ann", "twin", "fay"))
 
 
 def _lists(stage: Stage) -> list[Search]:
@@ -72,7 +73,8 @@ def _lists(stage: Stage) -> list[Search]:
         replace(_NAMED, shape=(("_count", "2"),), all_pages=False),
         *(Search("Appointment", one) for one in (None, "ann")),
         *(Search("Provenance", None, (("target", one.name),)) for one in stage.all("Observation", "ann")),
-        Search("Device", None),
+        *(Search(kind, None) for kind in ("Device", "List")),
+        Search("Patient", None, on_list=stage.all("List", None)[0]),
     ]
 
 

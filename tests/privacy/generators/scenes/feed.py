@@ -8,7 +8,9 @@ from typing import get_args
 
 from tests.privacy.generators.scenes.messages import (
     FIRST,
+    by_patient_number,
     delete,
+    flawed_conditions,
     focus,
     limited_writers,
     numbered,
@@ -53,7 +55,7 @@ def generate(random: Random, seed: int) -> Stage:
 
 
 def _enveloped(stage: Stage, message: Message) -> Message:
-    if message.method != "PATCH" and message.times == 1 and stage.random.random() < 0.3:
+    if message.method != "PATCH" and message.times == message.entries == 1 and stage.random.random() < 0.3:
         return replace(message, beside=replace(stage.all("Observation", "ann")[1], id="rec999x", chart="eva"))
     prefer = "minimal" if message.is_repeat else stage.random.choice(["representation", None])
     return replace(message, prefer=prefer)
@@ -78,6 +80,7 @@ class _Messages:
         self._heir = add("Observation", chart, None, Link("focus", self._reason.name))
         self._file = add("Binary", chart)
         add("DocumentReference", chart, "PSY", Link("file", self._file.name))
+        self._filed = add("DocumentReference", chart, None, Link("file", add("Binary", chart).name))
         self._place, self._secret = (add("Location", chart, one, chart=None) for one in (None, "PSY"))
         self._drug = add("Medication", chart, "HIV", chart=None, labelled_by="product")
         self._new = replace(stage.new("Observation", chart), category="vital-signs")
@@ -87,12 +90,16 @@ class _Messages:
         yield from self._creates()
         yield from self._updates()
         yield from self._flawed()
+        yield from flawed_conditions(self._plain, self._new)
         for old in (self._plain, self._labelled, self._patient):
             yield from repeats(old)
         by_range = f"date=ge2020&{numbered(self._labelled)}"
         yield replace(next(repeats(self._labelled)), headers=(("if-none-exist", by_range),))
         yield delete(self._free)
-        yield from (delete(one, "a deletion that exposes others") for one in (self._labelled, self._heir))
+        yield from (
+            delete(one, "a deletion that exposes others")
+            for one in (self._labelled, self._heir, self._stay, self._filed)
+        )
 
     def correction(self) -> Message:
         return put(self._plain)
@@ -103,6 +110,7 @@ class _Messages:
         yield put(self._plain, sent=replace(self._plain, category="laboratory"))
         yield put(self._free, sent=replace(self._free, category="vital-signs"))
         yield put(self._place)
+        yield replace(self._post(), method="PUT", target=f"Observation?{numbered(self._new)}")
 
     def needing_lookups(self) -> Iterator[Message]:
         yield from repeats(self._plain)
@@ -116,9 +124,11 @@ class _Messages:
     def _creates(self) -> Iterator[Message]:
         hidden, condition = self._labelled, numbered(self._new)
         yield self._post()
+        yield by_patient_number(self._post())
         yield self._post(edits=json.dumps({"id": hidden.id}))
         yield from (self._post(Link("focus", hidden.name, by)) for by in ("id", "number", "url", "version"))
         yield self._post(Link("extension", hidden.name))
+        yield self._post(headers=(("if-none-exist", condition),), entries=2, touches=(self._free.name,))
         yield self._post(edits=focus(f"Observation?{numbered(hidden)}"), touches=(hidden.name,), keeps=(hidden.name,))
         yield self._post(headers=(("if-none-exist", condition),), times=2, touches=(self._free.name,))
         yield replace(self._post(touches=(self._free.name,)), method="PUT", target=f"Observation?{condition}")
@@ -152,6 +162,7 @@ class _Messages:
         yield self._post(edits='{"subject": {"reference": "Patient/nobody"}}', flaw="an unknown patient")
         for target in ("urn:uuid:none", "Observation/none", f"Observation?identifier={NUMBERS}|none"):
             yield self._post(edits=focus(target), flaw="a reference to nothing")
+        yield put(plain, entries=2, flaw="two changes to one record")
         elsewhere = f"{numbered(self._new)}&patient=eva"
         yield self._post(headers=(("if-none-exist", elsewhere),), flaw="a condition for another chart")
         yield put(self._secret, {"meta": {"versionId": "1"}}, flaw="a labelled place")

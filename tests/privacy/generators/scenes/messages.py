@@ -19,6 +19,7 @@ def limited_writers() -> Iterator[Caller]:
         yield from (replace(writer, scopes=(Scope(context, actions=one),)) for one in ("crs", "rus"))
         yield replace(writer, scopes=(Scope(context, actions="rs"), Scope(context, "Observation", "cud", "laboratory")))
     yield replace(PROGRAM, scopes=(Scope("system", actions="cu"),))
+    yield replace(DOCTOR, scopes=(Scope("user", actions="cru"),))
 
 
 def numbered(record: Record) -> str:
@@ -49,3 +50,19 @@ def repeats(old: Record) -> Iterator[Message]:
     said, condition = (old, "c", '{"id": null}', (old.name,)), numbered(old)
     yield Message("POST", old.type, *said, headers=(("if-none-exist", condition),), is_repeat=True)
     yield replace(Message("PUT", f"{old.type}?{condition}", *said, is_repeat=True), action="u")
+
+
+def flawed_conditions(stored: Record, new: Record) -> Iterator[Message]:
+    """Yield conditional writes that must change nothing, given a stored result and one that does not exist."""
+    matching, missing = (f"Observation?{numbered(one)}&patient={one.chart}" for one in (stored, new))
+    yield replace(put(stored, {"id": new.id}, flaw="another id"), target=matching)
+    yield replace(patch(stored, flaw="no match"), target=missing)
+    yield Message("PUT", missing, new, "c", '{"id": null}', headers=FIRST, flaw="a version of nothing")
+    yield replace(put(stored, {"id": None}, flaw="an empty condition"), target="Observation?identifier=")
+
+
+def by_patient_number(message: Message) -> Message:
+    """Name a new record's patient by a conditional reference."""
+    chart = message.record.chart
+    edits = json.dumps({"subject": {"reference": f"Patient?identifier={CHART_NUMBERS}|{chart}"}})
+    return replace(message, edits=edits, touches=(f"Patient/{chart}",), keeps=(f'"Patient/{chart}"',))

@@ -14,6 +14,7 @@ from tests.privacy.oracle.consents import Selection
 from tests.privacy.oracle.queries import Everything, Search, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import Link, Record
+from tests.privacy.oracle.steps import Fail
 
 _KINDS = {"ann": "visit", "bob": "author", "eva": "year", "fay": "record"}
 _WAYS = [*product((PROGRAM, DOCTOR), ("put by etag", "json patch"))]
@@ -35,6 +36,14 @@ def generate(random: Random, seed: int) -> Stage:
             stage.ask(writer, replace(update, how="put by etag", is_conditional=False))
         for reader in (NURSE, DOCTOR):
             stage.ask(reader, Everything(name))
+    if mode == "overlay":  # Only a lookup can tell that this result belongs to the hidden visit.
+        result = charts["ann"].of_a_ward
+        moved = replace(result, links=(Link("encounter", stage.all("Encounter", "ann")[1].name),))
+        for outage in ("lookups", "incomplete", "custodian"):
+            stage.do(Fail(outage))
+            stage.ask(PROGRAM, Update(result, how="put by etag", sent=moved))
+        stage.do(Fail(None))
+        stage.ask(NURSE, Everything("ann"))
     return stage
 
 
@@ -71,6 +80,12 @@ class _Chart:
         hidden, other = self._add("Encounter", Link("reasonReference", diagnosis.name)), self._add("Encounter")
         self.excluded.append(Selection("visit", hidden.name))
         yield from self._moves("encounter", hidden, other)
+        for kind, element in (("DocumentReference", "encounter"), ("Encounter", "partOf")):
+            old = self._add(kind, Link(element, hidden.name))
+            yield old, replace(old, links=())
+        self._add("Observation", Link("encounter", old.name))
+        ward = self._add("Encounter", Link("partOf", hidden.name))
+        self.of_a_ward = self._add("Observation", Link("encounter", ward.name))
         yield hidden, replace(hidden, links=())
 
     def _author(self) -> Iterator[tuple[Record, Record]]:

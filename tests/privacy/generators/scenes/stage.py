@@ -1,6 +1,6 @@
 """What all scenes need: patients with small charts, their consents, and each way of saying no."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -27,8 +27,10 @@ def settings_for(random: Random, **fixed: object) -> Settings:
 class Stage:
     """Add all records first, and then the steps."""
 
-    def __init__(self, random: Random, settings: Settings, names: Iterable[str]) -> None:
-        charts = tuple(Chart(name, OURS, name, has_emergency_summary=name in ("ann", "bob")) for name in names)
+    def __init__(
+        self, random: Random, settings: Settings, names: Iterable[str], without_wallet: Collection[str] = ()
+    ) -> None:
+        charts = tuple(Chart(name, OURS, name, name not in without_wallet, name in ("ann", "bob")) for name in names)
         self.start = State(settings, charts, tuple(Record("Patient", one.id, one.id) for one in charts))
         self.script = Script(random, ChartBuilder(random, settings), self.start, DOCTOR, [])
         self.random, self.numbers = random, count(1)

@@ -7,7 +7,9 @@ from random import Random
 
 from tests.privacy.generators.scenes.messages import (
     FIRST,
+    by_patient_number,
     delete,
+    flawed_conditions,
     focus,
     limited_writers,
     numbered,
@@ -17,13 +19,15 @@ from tests.privacy.generators.scenes.messages import (
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
+from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.queries import Message
 from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
 
 def generate(random: Random, seed: int) -> Stage:
     settings = settings_for(random, mode="vault", has_source=True, is_newest_protocol=seed % 3 != 2)
-    stage = Stage(random, settings, ["ann", "bob", "eva"])
+    stage = Stage(random, settings, ["ann", "bob", "eva", "twin"])
+    merged = stage.add("Observation", "twin", "PSY")
     ann, bob = _Messages(stage, "ann"), _Messages(stage, "bob")
     stage.open_all("ann", reader=DOCTOR.subject)
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
@@ -34,6 +38,9 @@ def generate(random: Random, seed: int) -> Stage:
     stage.ask(DOCTOR, *ann.flawed(), *ann.needing_a_source(), *ann.about_hidden(), *ann.ordinary())
     fed = (bob, ann)[seed % 2]
     stage.ask(PROGRAM, *fed.flawed(), *fed.about_hidden(), *fed.ordinary())
+    stage.do(steps.Join(Merge(next(stage.numbers), "eva", "twin")))
+    for message in repeats(merged):
+        stage.ask(PROGRAM, replace(message, record=replace(merged, chart="eva")))
     stage.do(steps.Fail("disk"), A_SECOND)
     stage.ask(PROGRAM, ann.post(), ann.correction())
     stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)
@@ -77,6 +84,9 @@ class _Messages:
     def ordinary(self) -> Iterator[Message]:
         plain, posted, by_put = self._plain, self.post(times=2), self.post()
         yield from repeats(plain)
+        yield by_patient_number(self.post())
+        twice = self.post(entries=2)
+        yield replace(twice, headers=(("if-none-exist", numbered(twice.record)),))
         yield _put(plain, sent=replace(plain, links=()), source_keeps=(self._visit.name,))
         yield self.post(edits=json.dumps({"id": self._labelled.id}), beside=self._stage.new("Observation", "eva"))
         yield replace(posted, headers=(("if-none-exist", numbered(posted.record)),))
@@ -110,6 +120,7 @@ class _Messages:
         yield put(plain, {"id": self._free.id}, flaw="another id")
         yield _patch(plain, {"op": "replace", "path": "/id", "value": self._free.id}, flaw="another id")
         yield _put(plain, {"meta": {"tag": [{"code": "SUBSETTED"}]}}, flaw="only a part of the record")
+        yield from flawed_conditions(plain, self.post().record)
         yield delete(plain, "a deletion that is no erasure")
         beside = self._stage.new("Observation", "eva")
         yield self.post(edits='{"subject": {"reference": "Patient/nobody"}}', flaw="an unknown patient", beside=beside)

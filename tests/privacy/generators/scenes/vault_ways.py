@@ -6,17 +6,18 @@ from random import Random
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge, Selection
-from tests.privacy.oracle.queries import Everything, Export, NextPage, Open, Read, Search, Summary
+from tests.privacy.oracle.queries import Everything, Export, History, NextPage, Open, Read, Search, Summary
 from tests.privacy.oracle.readers import CARER, Caller, RoleLimits
-from tests.privacy.oracle.records import Link
+from tests.privacy.oracle.records import OURS, Link
 
 _REFUSING = [f"bed-{one}" for one in "abcdefgh"]
 _COUNT, _GLASS = (("_summary", "count"),), replace(DOCTOR, purpose="BTG")
 
 
 def generate(random: Random, seed: int) -> Stage:
-    limits = (("nurse", RoleLimits(("Patient", "Observation"), 18)),)
+    limits = (("nurse", RoleLimits(("Patient", "Observation"), 18, ("TREAT",))),)
     settings = settings_for(random, mode="vault", limits=limits, is_newest_protocol=seed % 2 == 0)
+    settings = replace(settings, nodes_are_old=seed % 4 == 2)
     stage = Stage(random, settings, ["ann", "bob", "eva", "twin", *_REFUSING])
     for chart in ("bob", "eva", "twin", *_REFUSING):
         stage.admit(chart)
@@ -54,6 +55,8 @@ def _refusals(stage: Stage) -> None:
 def _safeguards(stage: Stage) -> None:
     """Only the hospital can apply a role's limits, related classes, and what belongs to a hidden record."""
     _every_way(stage, NURSE, "ann")
+    stage.open_all("ann")
+    stage.ask(replace(NURSE, purpose="HOPERAT"), *_results("ann"))
     report = stage.all("DiagnosticReport", "ann")[0]
     for excluded in (Selection("record", report.name), Selection("class", "AllergyIntolerance")):
         stage.open_all("ann", excludes=excluded)
@@ -69,6 +72,8 @@ def _changes(stage: Stage) -> None:
     for change in (A_SECOND, steps.Store((new,)), steps.Relabel(ordinary.name, "PSY"), steps.Store((report,))):
         stage.do(change)
         stage.ask(DOCTOR, *_results("bob"))
+    stage.grant("bob", reader=OURS)
+    stage.ask(replace(DOCTOR, purpose="RECORDMGT"), *_results("bob"), History(ordinary.name), History(new.name))
     stage.open_all("bob", expires=True)
     stage.ask(DOCTOR, *_results("bob"), Search("Observation", "bob", (("identifier", ordinary.number),)))
     stage.do(steps.Wait(200))

@@ -81,7 +81,9 @@ def _log(judge: Judge, exchange: Exchange) -> Iterator[str]:
     for record, action in ((message.record, message.action), *[(message.beside, "c")] * bool(message.beside)):
         if record.chart is None:
             continue
-        details = [one for one in details_of(judge, exchange, record.chart) if one.action in _ACTIONS.values()]
+        stored = exchange.state.current.get(record.name)
+        chart = stored.chart if stored and message.is_repeat else record.chart  # It may be in a merged chart.
+        details = [one for one in details_of(judge, exchange, chart) if one.action in _ACTIONS.values()]
         own = [x for x in details if x.records[0].partition("/_history")[0] in (record.name, record.type)]
         results = {one.result for one in own if one.action == _ACTIONS[action]}
         if record.name in changed and results.isdisjoint(["done", *["unknown"] * (exchange.status >= 500)]):
@@ -90,5 +92,5 @@ def _log(judge: Judge, exchange: Exchange) -> Iterator[str]:
             yield "logged as done, and not stored"
         has_found = message.is_repeat and exchange.status < 300 and record is message.record
         has_found |= record is message.record and exchange.status == 412 and not message.mishap
-        if has_found and judge.views(exchange)[-1].is_source(exchange.ask.caller) and not details:
+        if stored and has_found and judge.views(exchange)[-1].is_source(exchange.ask.caller) and not details:
             yield "a source has found a record without a trace"
