@@ -65,7 +65,7 @@ def run_case(case: Case, faults: Sequence[Fault] = FAULTS) -> Result:
             known.account_for(finding, result)
     if case.mode and case.seed % 4:  # A second world doubles the cost, and the other modes all have one.
         return result
-    result.absent, same = no_difference.choose_absent([result.judge, known.judge()])
+    result.absent, same = no_difference.choose_absent([result.judge, *[known.judge()] * bool(faults)])
     if same and not result.new:
         result.compared = len(same)
         needed = replace(case, steps=case.steps[: max(one.step for one in same) + 1])

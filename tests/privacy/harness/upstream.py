@@ -166,10 +166,17 @@ class UpstreamServer:
                 elif (kind, name) == ("Binary", "_summary"):
                     found = [{key: each for key, each in one.items() if key != "data"} for one in found]
                 elif name not in ("_count", "_offset", "_summary"):
-                    found = [one for one in found if any(self._matches(one, name, x) for x in value.split(","))]
+                    found = [one for one in found if self._matches_any(one, name, value)]
         except KeyError:
             return self._error(400)
         return self._bundle("searchset", found, f"/{kind}", parameters)
+
+    def _matches_any(self, resource: Resource, name: str, values: str) -> bool:
+        plain = name.partition(":")[0]
+        element = _REFERENCES.get(f"{resource['resourceType']}.{plain}") or _REFERENCES.get(plain)
+        if element and not any(_at(resource, element)):
+            return False  # A lookup tries hundreds of values on each result of a long chart.
+        return any(self._matches(resource, name, one) for one in values.split(","))
 
     def _matches(self, resource: Resource, name: str, value: str) -> bool:
         """Evaluate one search parameter. Raises KeyError for one that this server does not have."""

@@ -20,7 +20,7 @@ def wholes(record: Record, current: Mapping[str, Record], is_hidden: Callable[[R
     """Return the hidden records that a record exists for, or none if it also serves a visible one."""
     found, reached = [], [record]
     for part in reached:
-        users = [one for one in current.values() if _is_part_of(part, one)]
+        users = [one for one in current.values() if one.links and _is_part_of(part, one)]
         if not users:
             return []
         found += filter(is_hidden, users)

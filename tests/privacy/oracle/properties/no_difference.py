@@ -16,6 +16,7 @@ from tests.privacy.oracle.transcript import Exchange, Transcript
 
 _TRIED = 3
 """For how many callers and moments the hidden records are tried as the difference between the worlds."""
+_ONE_BY_ONE_MAX = 16
 _FILE_NUMBER = r"(?<=JOB/)[^\"]+"
 _SEES_EVERYTHING = queries.Ledger | queries.ReadConsent | queries.Propose | queries.Subscribe | queries.Subscriptions
 
@@ -132,7 +133,18 @@ def _removable(judges: Sequence[Judge], exchange: Exchange) -> frozenset[str]:
         if not any(one.other(chart.id) for _, each in judges[0].transcript.states for one in each.merges):
             gone = [one.id for one in state.charts if one is chart or (chart.site, chart.person) == (OURS, one.person)]
             groups.append({one.name for one in judges[0].transcript.states[-1][1].records if one.chart in gone})
-    absent = frozenset[str]()
+    return _with_groups(judges, exchange, frozenset(), groups)
+
+
+def _with_groups(
+    judges: Sequence[Judge], exchange: Exchange, absent: frozenset[str], groups: Sequence[set[str]]
+) -> frozenset[str]:
+    """Add those of these groups that may be absent too. Each test judges all records, so many are tried at once."""
+    if len(groups) > _ONE_BY_ONE_MAX:
+        if _may_lack(judges, exchange, everything := absent.union(*groups)):
+            return everything
+        half = len(groups) // 2
+        return _with_groups(judges, exchange, _with_groups(judges, exchange, absent, groups[:half]), groups[half:])
     for group in groups:
         absent |= group if _may_lack(judges, exchange, absent | group) else set()
     return absent
