@@ -7,6 +7,8 @@
 
   const { data }: { data: Bytes } = $props()
   const told = chartWords.letter
+  /** A PDF often stores such text in the order in which it is drawn. */
+  const RIGHT_TO_LEFT = /[\p{sc=Arabic}\p{sc=Hebrew}]/u
   let page = $state(1)
   let drawing = $state.raw<Promise<string>>()
   const opening = $derived.by(() => {
@@ -26,7 +28,7 @@
     </p>
   {/if}
   {#await drawing then text}
-    {#if text}<details open={matchMedia('(max-width: 40rem)').matches}><summary>{told.text}</summary><pre dir="auto">{text}</pre></details>{/if}
+    {#if text}<details open={matchMedia('(max-width: 40rem)').matches}><summary>{told.text}</summary><pre>{RIGHT_TO_LEFT.test(text) ? `[${told.reversed}]\n\n` : ''}{text}</pre></details>{/if}
   {:catch}
     <p class="note error" role="alert">{told.cannotShow}</p>
   {/await}
