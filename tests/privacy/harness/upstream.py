@@ -31,6 +31,7 @@ _REFERENCES = {
     "media": "media.link",
     "link": "link.other",
     "DocumentReference.encounter": "context.encounter",
+    "DocumentReference.location": "content.attachment.url",
     "Claim.encounter": "item.encounter",
 } | {name: name for name in ("encounter", "result", "focus", "specimen", "target", "performer", "location")}
 _REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner", "device")}
