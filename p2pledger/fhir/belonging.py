@@ -14,6 +14,7 @@ from enum import Enum, auto
 from typing import TypeVar
 
 from p2pledger.fhir.code_tables import codings
+from p2pledger.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.fhir.origins import UNKNOWN, visit_references
 from p2pledger.fhir.spans import ExtractedResource
@@ -50,6 +51,8 @@ class RecordTies:
     links: tuple[tuple[Tie, Link], ...] = ()
     is_lasting: bool = False
     """Whether it is on the problem list, and so does not exist only for the visits that list it."""
+    is_corrected: bool = False
+    """Whether a correction has taken it out of a hidden visit."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordTies":
@@ -60,7 +63,8 @@ class RecordTies:
         others = [one for link in item.derived(links) for one in _ties(item, link)]
         found = dict.fromkeys((*visits, *(one for one in others if one[0] is not Tie.ORDER or not visits)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
-        return RecordTies(kind, str(resource.get("id")), item.derived(RecordLinks.of).names, (*found,), is_lasting)
+        names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
+        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected)
 
     def targets(self, *ties: Tie) -> list[Link]:
         """Return the references of these kinds."""
@@ -130,6 +134,11 @@ class ChartGraph:
                     found |= dict.fromkeys([UNKNOWN] if "|" in link.name else [link.name, UNKNOWN])
                 reached += (target for target in targets if target not in reached)
         return [*found]
+
+    def is_corrected(self, place: int) -> bool:
+        """Return whether a correction has taken a record, or one of its `visits`, out of a hidden visit."""
+        visits = (one for name in self.visits(place) for one in self._resolve(Link("Encounter", name)))
+        return any(self.records[one].is_corrected for one in (place, *visits))
 
     def has_several_visits(self, place: int) -> bool:
         """Return whether a record names more than one visit, as a bill may."""

@@ -22,6 +22,8 @@ class Whole(Value, frozen=True):
     """The handles that stand for all copies of those records."""
     is_in_doubt: bool = False
     """Whether the record merely might belong to them."""
+    is_corrected: bool = False
+    """Whether that doubt comes from a correction (`fhir.correction_tags`), so that no further update may resolve it."""
 
     @staticmethod
     def excluded_by(consents: Iterable[Consent]) -> "Whole":
@@ -43,9 +45,9 @@ class Whole(Value, frozen=True):
         found = Whole(records=self.records & {record}, compartments=self.compartments & {copies})
         return {found} if found else set()
 
-    def in_doubt(self) -> "Whole":
+    def in_doubt(self, *, is_corrected: bool = False) -> "Whole":
         """Return the whole of a record that might belong to any of this."""
-        return structs.replace(self, is_in_doubt=True)
+        return structs.replace(self, is_in_doubt=True, is_corrected=is_corrected)
 
 
 def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyException]:
@@ -64,7 +66,7 @@ def restricts_by_origin(consents: Iterable[Consent]) -> bool:
 
 def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Collection[bytes]) -> Restricted:
     """Return how consents cover a record, given its wholes and the handles of its authors, class and compartment."""
-    scopes, certain = denied_scopes(consents), [one for one in wholes if not one.is_in_doubt]
+    scopes, certain = denied_scopes(consents), [one for one in wholes if one.is_corrected or not one.is_in_doubt]
     return Restricted(
         by_visit=any(one.encounters for one in certain),
         by_record=any(one.records or one.compartments for one in certain),

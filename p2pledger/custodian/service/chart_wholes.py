@@ -124,8 +124,9 @@ def _wholes(stored: Sequence[_Stored], manifests: Sequence[Manifest], excluded: 
     def by_visit(place: int) -> set[Whole]:
         in_leaf, visits = stored[place].entry.encounter or UNKNOWN, graph.visits(place)
         found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
-        is_unclear = stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters
-        return found | {Whole(excluded.encounters).in_doubt()} if is_unclear else found
+        if stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters:
+            found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
+        return found
 
     marks = graph.hidden_with(by_name, by_visit)
     _mark_possible_parts(stored, marks)

@@ -358,7 +358,9 @@ class _EntryBuilder(Value, frozen=True):
     def _by_visit(self, around: Surroundings, place: int) -> set[Whole]:
         visits = around.graph.visits(place) if self.hidden.encounters else []
         found = self.hidden.visits_among(self._visit(one) for one in visits if one != UNKNOWN)
-        return found | {Whole(self.hidden.encounters).in_doubt()} if UNKNOWN in visits else found
+        if UNKNOWN in visits:
+            found.add(Whole(self.hidden.encounters).in_doubt(is_corrected=around.graph.is_corrected(place)))
+        return found
 
     def _by_name(self, around: Surroundings, place: int) -> set[Whole]:
         record, found = around.graph.records[place], {self.hidden.in_doubt()} if place in around.incomplete else set()

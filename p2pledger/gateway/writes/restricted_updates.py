@@ -28,7 +28,7 @@ async def with_restrictions(
     (entry,), new = directory.handles.without_doubt(index).entries, editable(sent)
     handles = {*entry.authors, entry.class_handle, *entry.compartments}
     try:
-        keep_restrictions(editable(earlier), new, restricted(chart.all_scopes, entry.wholes, handles))
+        keep_restrictions(editable(earlier), new, restricted(chart.all_scopes, index.wholes, handles))
     except InvalidInput as error:
         raise RequestError(MALFORMED) from error
     return sent if new == editable(sent) else edited(new)

@@ -108,6 +108,36 @@ async def test_in_a_vault(tmp_path: Path, excluded: str) -> None:
         await _check(partial(place.ask, who="feed", scope="system/*.cu"), partial(place.ask, "GET"), excluded)
 
 
+_ON_A_WARD = [
+    *_CHART,
+    record("Encounter/ward", partOf=OLD),
+    record("Observation/on-ward", encounter=to("Encounter/ward")),
+    record("Observation/unclear", encounter={"display": "Ward 7"}),
+]
+
+
+async def _check_two_steps(write: Ask, read: Ask) -> None:
+    """An update resolves ordinary doubt, but not the doubt that the correction of its ward or panel has left."""
+    assert (await write("PUT", "Encounter/ward", record("Encounter/ward", partOf=TODAY))).status_code == 200
+    for name in (f"Observation/{one}" for one in ("on-ward", "put", "part", "unclear")):
+        assert (await write("PUT", name, record(name, encounter=TODAY))).status_code == 200
+    assert shown(await read("Observation?patient=ann")) == {"open", "unclear"}
+
+
+async def test_in_two_steps_on_a_fhir_server(place: Place) -> None:
+    place.patient("ann", *(one | FIRST for one in _ON_A_WARD))
+    await grant(place, permit(deny(**_EXCLUSIONS["Encounter/old"])))
+    await _check_two_steps(partial(send, place, **program(place)), place.get)
+
+
+async def test_in_two_steps_in_a_vault(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await place.take(*_ON_A_WARD)
+        _restrict(place, "Encounter/old")
+        await _check_two_steps(partial(place.ask, who="feed", scope="system/*.cu"), partial(place.ask, "GET"))
+
+
 async def _context(place: VaultPlace) -> IngestContext:
     ward = place.hospital.ward
     ward.chain.tick()
