@@ -20,6 +20,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NOT_FOUND
+from p2pledger.gateway.people import changed_links
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -30,7 +31,7 @@ from p2pledger.vault.custodian_wire import PreparedReply
 
 _TRIES = 3
 """How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
-_LINKS_S = 2.0
+_LINKS_S = changed_links.DELAY_MAX_S + 1.0
 """How long an opening waits to learn of a merge that only the FHIR server knows."""
 _CONSENTS_UNKNOWN = Fault(
     503,
@@ -66,7 +67,7 @@ class EmergencySummaries:
                 raise
             return None
         # A duplicate's ban on emergency access holds too, but the summary must open while the FHIR server is down.
-        with trio.move_on_after(_LINKS_S), suppress(RequestError, Unavailable, PeerFault):
+        with trio.move_on_after(_LINKS_S), suppress(RequestError, Rejected, Unavailable, PeerFault):
             await self.directory.merged(patient)
         requests = await self._plan(requester, pid)
         try:

@@ -37,6 +37,8 @@ _OVERLAP_MS, _SWEEP_OVERLAP_MS = 2_000, 60_000
 """How far a search goes back before the last one. A server dates a change when its transaction begins."""
 _WAIT_S = 2.0
 """The longest that a request waits for the search. What is left, as during a bulk load, is the sweep's."""
+DELAY_MAX_S = 2 * _WAIT_S
+"""The longest that a request is held up here: once for the sweeps' position, and once for the search."""
 _REFUSALS = (SEARCH_REFUSED, FORBIDDEN_UPSTREAM, NOT_FOUND)
 _REFUSED_FOR_S = 600.0
 _TARGETS_MAX = 10_000

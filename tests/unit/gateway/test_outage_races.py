@@ -7,8 +7,10 @@ import trio
 
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_readers import StaffReaders
 from p2pledger.health.identity.credentials import CredentialRevoke
+from p2pledger.vault.enrolment_wire import EnrolWithDetails
 from p2pledger.vault.judge_wire import GetChartNames
 from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
@@ -82,22 +84,41 @@ def test_without_a_copy_or_a_quorum_a_list_has_a_patient_whom_the_chain_lacks():
     assert play(Case(start, steps)).exchanges[-1].shown == [_RESULTS[0], new[1]]
 
 
-def test_an_internal_error_of_the_vault_service_does_not_look_like_a_refusal(monkeypatch):
+def _fail_at(monkeypatch, request_type):
     answer = CustodianDispatcher.answer
 
-    async def failing_for_charts(service, caller, question):
-        if isinstance(question, GetChartNames):
+    async def failing(service, caller, question):
+        if isinstance(question, request_type):
             raise KeyError("a bug")
         return await answer(service, caller, question)
 
-    monkeypatch.setattr(CustodianDispatcher, "answer", failing_for_charts)
+    monkeypatch.setattr(CustodianDispatcher, "answer", failing)
+
+
+def test_an_internal_error_of_the_vault_service_does_not_look_like_a_refusal(monkeypatch):
+    _fail_at(monkeypatch, GetChartNames)
     assert play(Case(_START, (_SEARCH,))).exchanges[0].status == 503
+
+
+_WITH_TWIN = State(
+    _START.settings,
+    (Chart("ann", OURS, "ann", has_emergency_summary=True), Chart("twin", OURS, "twin")),
+    (*_START.records, Record("Patient", "twin", "twin")),
+)
+_BAN, _MERGE = Grant(Consent(1, "twin", reader=OURS, forbids_glass=True)), Join(Merge(2, "ann", "twin", "links"))
+_GLASS = Ask(Caller("dr-weber", purpose="BTG"), Summary("ann"))
 
 
 @pytest.mark.parametrize(("outage", "status"), [(None, 403), ("quorum", 403), ("upstream", 200)])
 def test_an_emergency_summary_respects_the_ban_of_a_duplicate_that_the_server_reveals(outage, status):
-    charts = Chart("ann", OURS, "ann", has_emergency_summary=True), Chart("twin", OURS, "twin")
-    start = State(_START.settings, charts, (*_START.records, Record("Patient", "twin", "twin")))
-    ban, merge = Grant(Consent(1, "twin", reader=OURS, forbids_glass=True)), Join(Merge(2, "ann", "twin", "links"))
-    steps = _SEARCH, ban, Fail(outage), merge, Ask(Caller("dr-weber", purpose="BTG"), Summary("ann"))
-    assert play(Case(start, steps)).exchanges[-1].status == status
+    assert play(Case(_WITH_TWIN, (_SEARCH, _BAN, Fail(outage), _MERGE, _GLASS))).exchanges[-1].status == status
+
+
+def test_an_emergency_summary_respects_a_duplicates_ban_while_the_search_for_changed_patients_hangs(monkeypatch):
+    monkeypatch.setattr(ChangedLinks, "_first_page", lambda *_: trio.sleep_forever())
+    assert play(Case(_WITH_TWIN, (_SEARCH, _BAN, _MERGE, Wait(10), _GLASS))).exchanges[-1].status == 403
+
+
+def test_an_emergency_summary_opens_if_the_vault_service_fails_to_follow_links(monkeypatch):
+    _fail_at(monkeypatch, EnrolWithDetails)
+    assert play(Case(_WITH_TWIN, (_GLASS,))).exchanges[-1].status == 200
