@@ -135,7 +135,7 @@ ENCODERS = {
         "vault.custodian_wire:KeepCard ListSlips",
         "vault.details_wire:ListDetails",
         "vault.portal_wire:KeepReaderNote ExchangeSpareKeys",
-        "vault.privacy_wire:ExplainLines Complain KeepErasureLetter",
+        "vault.privacy_wire:ExplainLines ExplainShown Complain KeepErasureLetter",
         "vault.wallet_wire:KeepWalletCopy FetchWalletCopy",
     ),
     "requests": (

@@ -67,6 +67,16 @@ class ExplainLines(Record, frozen=True, tag=191):
     lines: Annotated[tuple[LineRef, ...], Meta(max_length=LINES_AT_ONCE)]
 
 
+class ExplainShown(Record, frozen=True, tag=195):
+    """Like ExplainLines, but with the classes that gateways report to have shown, also under a lease.
+
+    Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    pid: Bytes16
+    lines: Annotated[tuple[LineRef, ...], Meta(max_length=LINES_AT_ONCE)]
+
+
 class Complain(Record, frozen=True, tag=192):
     """Report an access to the privacy officers. Reply: Done, or Failed(E_DUP) if it was reported in other words."""
 
@@ -119,5 +129,5 @@ class ExplainedReply(Record, frozen=True, tag=190):
     lines: tuple[Explanation, ...]
 
 
-PatientPrivacyRequest: TypeAlias = ExplainLines | GetScope | Complain | KeepErasureLetter
+PatientPrivacyRequest: TypeAlias = ExplainLines | ExplainShown | GetScope | Complain | KeepErasureLetter
 PrivacyRequest: TypeAlias = KeepStaffNames | PatientPrivacyRequest

@@ -19,6 +19,7 @@ def vectors() -> dict[str, str]:
     messages = [
         wire.KeepStaffNames((name,)),
         wire.ExplainLines(pid, (line,)),
+        wire.ExplainShown(pid, (line,)),
         wire.ExplainedReply((wire.Explanation(name, ("physician",), ("allergy",), complaint),)),
         wire.Complain(pid, line, "Who?"),
         wire.KeepErasureLetter(pid, b"e" * 16, b"sealed"),

@@ -101,7 +101,7 @@ class LogExplainer:
 
         return await trio.to_thread.run_sync(explained)
 
-    async def explain_to_patient(self, lines: Sequence[LogLine]) -> list[Explanation]:
+    async def explain_shown(self, lines: Sequence[LogLine]) -> list[Explanation]:
         """Explain entries with only the classes that were shown, where the chain's line cannot say that."""
         reported = await trio.to_thread.run_sync(self._reported_classes, lines)
         return [

@@ -26,6 +26,7 @@ from p2pledger.vault.privacy_wire import (
     Complaint,
     ExplainedReply,
     ExplainLines,
+    ExplainShown,
     GetScope,
     KeepErasureLetter,
     KeepStaffNames,
@@ -49,11 +50,11 @@ class PrivacyRequests:
     async def answer(self, request: PrivacyRequest) -> Done | ExplainedReply | ScopeReply:
         """Handle one request. Raises Rejected, Unavailable or StoreError."""
         match request:
-            case ExplainLines():
+            case ExplainLines() | ExplainShown():
                 lines = await self._own_lines(request.pid, request.lines)
-                return ExplainedReply(
-                    tuple(await LogExplainer(self.tables, self.ledger, self.custodian).explain_to_patient(lines))
-                )
+                explainer = LogExplainer(self.tables, self.ledger, self.custodian)
+                explain = explainer.explain_shown if isinstance(request, ExplainShown) else explainer.explain
+                return ExplainedReply(tuple(await explain(lines)))
             case GetScope():
                 (line,) = await self._own_lines(request.pid, [request.line])
                 return ScopeReply(await trio.to_thread.run_sync(AccessScopes(self.tables).of, line))

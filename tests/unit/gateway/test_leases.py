@@ -16,6 +16,8 @@ from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.vault.connection import open_vault
+from p2pledger.vault.privacy_wire import ExplainedReply, ExplainLines, ExplainShown, LineRef
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway.enrolling import link, person
 from tests.unit.gateway.frozen_time import FrozenTime
@@ -89,6 +91,17 @@ async def test_a_chart_opening_is_one_transaction_and_its_close_proves_every_rec
         [first, first, *others],
     ):
         assert check_leases(place.log("ann"), forged)[0].proof == "mismatch"
+
+
+async def test_only_the_newer_explanation_names_what_a_lease_has_shown(place: Place) -> None:
+    place.consent("ann")
+    await place.get(SEARCH)
+    await place.running.details.send()
+    ann, (line,) = place.people["ann"], place.log("ann")
+    async with open_vault(place.setup.custodian_address, ann.signing, place.chain.chain) as vault:
+        for request, classes in ((ExplainLines, ()), (ExplainShown, ("observation",))):
+            reply = await vault.ask(request(ann.did, (LineRef(ann.did, line.sequence),)), ExplainedReply)
+            assert [one.classes for one in reply.lines] == [classes]
 
 
 async def test_clicks_under_a_lease_ask_only_for_the_nodes_changes_once_a_second(place, frozen_time, monkeypatch):

@@ -6,6 +6,9 @@ export class ProofError extends Error {}
 /** Nobody answers; the same request may succeed later. */
 export class Unavailable extends Error {}
 
+/** The server is older than the request. */
+export class UnknownRequest extends Unavailable {}
+
 /** The person chose a file that does not belong here. */
 export class WrongFile extends Error {}
 

@@ -5,7 +5,7 @@
  */
 
 import { type Bytes, concat, demand, equal, random, utf8 } from './bytes'
-import { Refused, Unavailable } from './errors'
+import { Refused, Unavailable, UnknownRequest } from './errors'
 import { type Value, pack, unpack } from './codec'
 import { said } from './crypto'
 import { type Decoder } from './decoding'
@@ -16,13 +16,14 @@ import { decodeChallenge, decodeFailed, decodeFailure } from './wire/chain'
 const [MESSAGE, HELLO] = [1, 3]
 const [ANSWER, WELCOME] = [2, 3]
 const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations: 23, shares: 24, guardians: 27, passages: 40, affairs: 80, values: 81, duties: 82, consentState: 150, appointments: 152, heldLines: 175 }
-/** E_FORMAT of a node that is older than the question, E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
-const NOT_HERE = [1, 10, 67, 86]
+const E_FORMAT = 1
+/** E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
+const NOT_HERE = [10, 67, 86]
 const [HELLO_MS, REPLY_MS, VAULT_MS] = [15_000, 40_000, 90_000]
 /** Starts the hello's nonce, and names the newest protocol version that these pages read (network/client_version.py). */
 const DECLARATION = concat(utf8('p2pl/v'), Uint8Array.of(0, 4))
 
-const failure = (code: number) => (NOT_HERE.includes(code) ? new Unavailable('not now') : new Refused(code))
+const failure = (code: number) => (code === E_FORMAT ? new UnknownRequest('not now') : NOT_HERE.includes(code) ? new Unavailable('not now') : new Refused(code))
 
 /** One question at a time. */
 export class Session {

@@ -1,6 +1,7 @@
 /** What one hospital adds to the proven log. It is fetched for the lines on the screen, and the log never waits for it. */
 
 import { SvelteMap } from 'svelte/reactivity'
+import { UnknownRequest } from '../core/errors'
 import { type Line } from '../core/log'
 import { type Explanation, LINES_AT_ONCE, complain, explainLines } from '../core/privacy'
 import { isNameSigned, staffId } from '../names'
@@ -41,19 +42,20 @@ export class Explanations {
     }
   }
 
-  private async fetch(lines: readonly Line[]): Promise<void> {
+  private async fetch(lines: readonly Line[], isOlderVault = false): Promise<void> {
     if (!lines.length || !this.isAvailable) return
     const { ledger, persona } = this.patient
     try {
       await ledger.atVault(persona, async (vault) => {
         for (let start = 0; start < lines.length; start += LINES_AT_ONCE) {
           const some = lines.slice(start, start + LINES_AT_ONCE)
-          const found = await explainLines(vault, persona.did, some)
+          const found = await explainLines(vault, persona.did, some, isOlderVault)
           some.forEach((line, at) => this.add(line, found[at]!))
         }
       })
       this.hasFailed = false
-    } catch {
+    } catch (error) {
+      if (!isOlderVault && error instanceof UnknownRequest) return this.fetch(lines, true)
       this.hasFailed = true
     }
   }

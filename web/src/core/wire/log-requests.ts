@@ -37,6 +37,12 @@ export const encodeExplainLines = (fields: {
   lines: ReadonlyArray<Value>
 }): Value[] => [191, fields.pid, fields.lines]
 
+/** `p2pledger.vault.privacy_wire.ExplainShown` */
+export const encodeExplainShown = (fields: {
+  pid: Bytes
+  lines: ReadonlyArray<Value>
+}): Value[] => [195, fields.pid, fields.lines]
+
 /** `p2pledger.vault.privacy_wire.Complain` */
 export const encodeComplain = (fields: {
   pid: Bytes
