@@ -103,7 +103,8 @@ def served_consoles(stage: DemoStage, member: str, listen: str, options: Sequenc
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
         assert process.stderr is not None
         try:
-            line = process.stderr.readline().strip()
+            # Log events, which are JSON, can come before the address.
+            line = next((one.strip() for one in process.stderr if not one.startswith("{")), "")
             if not line.startswith("staff: http"):
                 raise ProcessFailed(f"the staff portal did not start: {line}")
             Thread(target=_keep_log, args=(process.stderr, layout.root / "staff.log"), daemon=True).start()
