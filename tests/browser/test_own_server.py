@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, expect
 from p2pledger.demo.participants import A, B
 from p2pledger.demo.reference import charts
 from p2pledger.demo.reference.browsing import approving_devices
+from p2pledger.demo.reference.clients import admission, send_adt
 from p2pledger.demo.reference.hospital import Hospital
 from p2pledger.demo.reference.region import Plan, Region, open_region
 from p2pledger.demo.staff import CLERK, NAMED_STAFF_LIST, NURSE, OFFICER, PEOPLE, PRACTITIONER
@@ -37,7 +38,8 @@ def known_as(national: str, chart: charts.Chart) -> charts.Chart:
 @pytest.fixture(scope="module")
 def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
     limits = {"request_s": 80, "decision_s": 20, "upstream_s": 60}
-    plan = Plan(settings={"gateway.limits": limits, "vault.identifiers": NATIONAL_NUMBERS})
+    national = {"vault.identifiers": NATIONAL_NUMBERS, "adt.systems.NATION^NI": NATIONAL_NUMBERS}
+    plan = Plan(settings={"gateway.limits": limits, **national})
     with open_region(tmp_path_factory.mktemp("own"), plan) as found, ExitStack() as stack:
         stack.enter_context(approving_devices(found.city))
         (found.city.home / "staff.csv").write_text(NAMED_STAFF_LIST)
@@ -241,6 +243,12 @@ def test_an_emergency_finds_a_stranger_and_opens_without_the_own_gateway(region:
 
     region.city.pid("1002")
     region.city.stop("gateway", by=signal.SIGKILL)
+    breaks_the_glass(doctor, "1002")
+    doctor.sees(f"Not asked: {B}.")  # Only the FHIR server has her national number, and nobody has read her chart.
+    doctor.press("Close the chart")
+
+    message = admission(charts.plain("1002")[0], region.city.authority).replace("^MR|", "^MR~900-1^^^NATION^NI|")
+    assert send_adt(("127.0.0.1", region.city.ports["adt"]), message) == "AA"
     breaks_the_glass(doctor, "1002")
     doctor.sees(f"Records from {B}.")
     doctor.can_use("FHIR server cannot be reached")
