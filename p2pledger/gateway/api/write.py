@@ -38,6 +38,9 @@ from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _READ_BACK_S = 3.0
+"""How long a write's response waits for a representation that the client has not asked for."""
+_READ_BACK_SHARE = 0.75
+"""The share of a request's remaining time that may go into reading its record back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +143,9 @@ class WriteRoutes:
         can_echo = stored.is_new and stored.is_as_sent and wanted != "representation"
         if not can_echo and not query.is_source and query.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
-            with suppress(RequestError, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
+            spare_s = max(0.0, trio.current_effective_deadline() - trio.current_time()) * _READ_BACK_SHARE
+            wait_s = spare_s if wanted == "representation" else min(spare_s, _READ_BACK_S)
+            with suppress(RequestError, P2PLedgerError), trio.move_on_after(wait_s):
                 return reply.representation(await self.reads.read_back(query, kind, stored))
         return reply.echo(sent) if can_echo else reply.minimal()
 

@@ -40,6 +40,19 @@ async def test_a_record_is_created_and_changed_upstream(place: Place) -> None:
     assert (await send(place, "PUT", path, read)).status_code == 412
 
 
+async def test_a_representation_that_was_asked_for_gets_more_time(place: Place, monkeypatch) -> None:
+    """If the request has no time to spare for it, the write is still confirmed."""
+    place.patient("ann")
+    place.consent("ann")
+    sent = observation("x", **ANN)
+    monkeypatch.setattr("p2pledger.gateway.api.write._READ_BACK_S", 0)
+    made = await send(place, "POST", "Observation", sent, Prefer="return=representation")
+    assert (made.status_code, made.json()["subject"]) == (201, ANN["subject"])
+    monkeypatch.setattr("p2pledger.gateway.api.write._READ_BACK_SHARE", 0)
+    made = await send(place, "POST", "Observation", sent, Prefer="return=representation")
+    assert (made.status_code, made.content) == (201, b"")
+
+
 @pytest.mark.parametrize(
     ("method", "path", "body"),
     [
