@@ -112,14 +112,17 @@ _ON_A_WARD = [
     *_CHART,
     record("Encounter/ward", partOf=OLD),
     record("Observation/on-ward", encounter=to("Encounter/ward")),
+    record("ServiceRequest/order", encounter=OLD),
+    record("Observation/ordered", basedOn=[to("ServiceRequest/order")]),
     record("Observation/unclear", encounter={"display": "Ward 7"}),
 ]
 
 
 async def _check_two_steps(write: Ask, read: Ask) -> None:
-    """An update resolves ordinary doubt, but not the doubt that the correction of its ward or panel has left."""
+    """An update resolves ordinary doubt, but not the doubt that correcting its ward, order or panel has left."""
     assert (await write("PUT", "Encounter/ward", record("Encounter/ward", partOf=TODAY))).status_code == 200
-    for name in (f"Observation/{one}" for one in ("on-ward", "put", "part", "unclear")):
+    results = [f"Observation/{one}" for one in ("on-ward", "ordered", "put", "part", "unclear")]
+    for name in ("ServiceRequest/order", *results):
         assert (await write("PUT", name, record(name, encounter=TODAY))).status_code == 200
     assert shown(await read("Observation?patient=ann")) == {"open", "unclear"}
 
