@@ -82,6 +82,8 @@ class Fetcher:
         """The same reader's recent lookups in this chart, if the answer may use them."""
         self._deadline = trio.current_time() + time_limit_s
         self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
+        self._scanned = defaultdict[str, set[str]](set)
+        """By type, the ids and identifiers whose referrers were found by reading the whole list."""
         self._finds_identifiers = True
         """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
         self._named: _Named = {}
@@ -246,7 +248,11 @@ class Fetcher:
             # A passing failure must not narrow the search. A server that ignores the parameter finds too much.
             if listed is TOO_MANY and (fault is SEARCH_REFUSED or fault is TOO_MANY):
                 fault = await self._search_nearby(kind, some, short)
-            if fault is None or not isinstance(whole := await self._list(kind, self._upstream.records_max), Fault):
+            if fault is None:
+                continue
+            # If a part of the list is too long to hold, so is the whole.
+            whole = fault if fault is TOO_MANY else await self._list(kind, self._upstream.records_max)
+            if not isinstance(whole, Fault):
                 continue
             is_lasting = whole is TOO_MANY and (fault is SEARCH_REFUSED or fault is TOO_MANY)
             if not (is_lasting and await self._scan_for_referrers(kind, some)):
@@ -255,6 +261,8 @@ class Fetcher:
     async def _scan_for_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> bool:
         """Read a list that is too long to hold, and keep what refers to the targets. Return whether all was read."""
         names = {name for item in targets for name in item.derived(RecordLinks.of).names}
+        if names <= self._scanned[kind]:
+            return True
 
         def choose(items: list[ExtractedResource]) -> list[ExtractedResource]:
             return [one for one in items if any(name in names for _, name in one.derived(referrals)[1])]
@@ -264,6 +272,7 @@ class Fetcher:
         if isinstance(found, Fault) or failures_among([*scan.warnings]):
             return False
         self._keep(Found.of(found, may_be_shared=False))
+        self._scanned[kind] |= names
         return True
 
     async def _search_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> Fault | None:

@@ -12,6 +12,7 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.upstream import bundles
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.traits import ServerTraits
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.ward import found, put, ref, resource
@@ -67,6 +68,19 @@ async def test_a_later_answer_searches_once_for_each_kind_of_reference_and_lists
 async def test_no_label_is_lost_and_nothing_is_in_doubt_at_a_server_that(rewrite):
     async with long_chart(rewrite) as (_, sensitive):
         assert await sensitive() == await sensitive() == {"99": "HIV"}
+
+
+async def test_a_read_by_id_scans_a_long_chart_once_if_the_server_has_no_reverse_searches():
+    vital_signs = [{"coding": [{"code": "vital-signs"}]}]
+    server = IndexedServer(observation(str(number), category=vital_signs, **ANN) for number in range(100))
+    traits = ServerTraits(missing_searches=frozenset(f"Observation.{name}" for name in REVERSE))
+    async with httpx2.AsyncClient(transport=httpx2.ASGITransport(server.app())) as http:
+        upstream = Upstream(http, "http://server.example/fhir", 95, traits=traits)
+        item = await upstream.read("Observation", "7")
+        lookup = await Labeller(upstream, LabellingPolicy(), inf, 10).begin("ann", [item], "TREAT")
+        assert await lookup.complete([0]) == [("N",)]
+    lists = [one for one in server.asked if one.startswith("/Observation?patient=ann&_count") and "_start" not in one]
+    assert len(lists) == 2, "the attempt at a short list, and the scan"
 
 
 @pytest.mark.slow
