@@ -42,7 +42,7 @@ from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 4_096
 HandleName: TypeAlias = tuple[HandleKind, str]
-_DUMMY_NAME: HandleName = ("class", "other")
+DUMMY_NAME: HandleName = ("class", "dummy")
 """A dummy name that is requested when no handle is missing, so that every record causes exactly one request."""
 _COMMON: tuple[HandleName, ...] = (
     *(("compartment", one) for one in CLASSES),
@@ -108,13 +108,12 @@ class CompartmentHandles:
             hidden,
         )
         entries = builder.entries(items, labels, self._organisation)
-        names = sorted(builder.missing) or [_DUMMY_NAME]
-        handles.update(zip(names, await self._make(pid, names), strict=True))
-        while builder.missing:  # Which handles a record needs can depend on others, so there may be a further round.
+        if not builder.missing:
+            await self._make(pid, [DUMMY_NAME])
+        while names := sorted(builder.missing):  # Which handles a record needs can depend on other handles.
+            handles.update(zip(names, await self._make(pid, names), strict=True))
             builder.missing.clear()
             entries = builder.entries(items, labels, self._organisation)
-            if names := sorted(builder.missing):
-                handles.update(zip(names, await self._make(pid, names), strict=True))
         return ChartIndex(pid, self._organisation, entries)
 
     def without_doubt(self, index: ChartIndex) -> ChartIndex:

@@ -13,6 +13,7 @@ import trio
 from cachetools import LRUCache
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.vault.custodian_wire import HandleKind
 from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry
@@ -56,6 +57,16 @@ class ReplyCache:
         self._replies[key] = trio.current_time(), found
         return found
 
+    def last(self, key: Hashable) -> Any:
+        """Return a cached reply from the last hour, or None."""
+        cached_s, reply = self._replies.get(key, (float("-inf"), None))
+        return reply if trio.current_time() - cached_s < REPLY_LIFETIME_S else None
+
+    async def ask_or(self, key: Hashable, ask: Callable[[], Awaitable[T]], fallback: T) -> T:
+        """Return the result of `ask`, or `fallback` if the service does not answer."""
+        self._replies[key] = trio.current_time(), fallback
+        return await self.ask(key, ask)
+
 
 @dataclass(frozen=True, slots=True)
 class CachingCustodianClient(CustodianClient):
@@ -66,6 +77,11 @@ class CachingCustodianClient(CustodianClient):
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
         return await self.cache.ask(("person", system, value), partial(CustodianClient.person, self, system, value))
 
+    def cached_pid(self, system: str, value: str) -> bytes | None:
+        """Return the pid of one of our patients if `person` has found it lately, without asking the service."""
+        found: tuple[bytes, bytes] | None = self.cache.last(("person", system, value))
+        return found[1] if found is not None and found[0] == self.organisation else None
+
     async def enrol_patients(
         self, system: str, entries: Sequence[PatientEntry], wait_s: float
     ) -> Sequence[EnrolledPatient] | None:
@@ -74,4 +90,6 @@ class CachingCustodianClient(CustodianClient):
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
         ask = partial(CustodianClient.handles, self, pid, names)
+        if [*names] == [DUMMY_NAME]:  # Nobody uses the reply, so its loss must not close a chart.
+            return await self.cache.ask_or(DUMMY_NAME, ask, ())
         return await (ask() if len(names) > 1 else self.cache.ask(("handles", pid, *names), ask))

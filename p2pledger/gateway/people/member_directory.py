@@ -17,6 +17,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import LabelLookup
+from p2pledger.gateway.people.cached_directory import CachingCustodianClient
 from p2pledger.gateway.people.charts import Charts
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
@@ -29,6 +30,7 @@ from p2pledger.health.consent.contracts import Consent
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.judge.state_copy import StateCopy
+from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
@@ -148,13 +150,22 @@ class MemberDirectory:
 
     async def chart_of(self, patient: str, purpose: str = "") -> tuple[bytes | None, Chart]:
         """Return `pid_for` and `chart` in one request, unless the patient has to be enrolled first."""
-        pid, chart = await self._charts.find(DescribePatientOf(self.people, patient))
+        try:
+            pid, chart = await self._charts.find(DescribePatientOf(self.people, patient))
+        except (Unavailable, PeerFault):  # A search has cached the chart's names under its pid.
+            if (pid := self._cached_pid(patient)) is None:
+                raise
+            return pid, await self.chart(pid)
         if pid is None and self.enrolment is not None and is_fhir_id(patient):
             await self.enrolment.enrol_at_first_sight(patient)
             pid, chart = await self._charts.find(DescribePatientOf(self.people, patient))
             if pid is None and purpose == "BTG" and (held := await self.enrolment.enrol_in_emergency(patient)):
                 return await self._charts.find(DescribePatient(held))
         return pid, chart
+
+    def _cached_pid(self, patient: str) -> bytes | None:
+        custodian = self.custodian
+        return custodian.cached_pid(self.people, patient) if isinstance(custodian, CachingCustodianClient) else None
 
     async def index(
         self,

@@ -16,7 +16,7 @@ from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.consents import Consent, Merge
-from tests.privacy.oracle.queries import Search, Summary
+from tests.privacy.oracle.queries import Read, Search, Summary
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
@@ -63,6 +63,16 @@ def test_a_departure_holds_if_the_journals_sender_is_the_first_to_hear_of_it(mon
     monkeypatch.setattr(Installation, "apply", asking_like_the_sender)
     steps = _SEARCH, Depart("dr-weber"), Wait(3), Fail("custodian"), Wait(2), _SEARCH
     assert [one.status for one in play(Case(_START, steps)).exchanges] == [200, 503]
+
+
+@pytest.mark.parametrize("leases", ["none", "trusting"])
+def test_a_chart_that_was_searched_once_stays_open_without_the_vault_service(leases):
+    start = replace(_START, settings=replace(_START.settings, leases=leases))
+    read, block = replace(_SEARCH, query=Read(_RESULTS[0].name)), Grant(Consent(1, "ann", "block", "dr-weber", ()))
+    steps = _SEARCH, Fail("custodian"), Wait(400), _SEARCH, read, block, Wait(1.05), _SEARCH, read
+    *statuses, blocked_read = (one.status for one in play(Case(start, steps)).exchanges)
+    assert statuses == [200, 200, 200, 403]
+    assert blocked_read in (404, 503)  # A refusal by id may need names that are not cached.
 
 
 _WITHOUT_COPY = replace(_START, settings=replace(_START.settings, nodes_are_old=True))
