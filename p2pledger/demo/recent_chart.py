@@ -4,6 +4,7 @@ One hospital treats his blood pressure with drugs that raise his potassium. The 
 """
 
 import json
+import math
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -28,9 +29,16 @@ class _Test:
     unit: str
     low: float
     high: float
+    critical: float = math.inf
+
+    def interpret(self, value: float) -> str:
+        """Return the code with which the laboratory flags a value."""
+        if value > self.critical:
+            return "HH"
+        return "H" if value > self.high else "L" if value < self.low else "N"
 
 
-_POTASSIUM = _Test("laboratory", "2823-3", "Potassium", "mmol/L", 3.5, 5.1)
+_POTASSIUM = _Test("laboratory", "2823-3", "Potassium", "mmol/L", 3.5, 5.1, critical=5.8)
 _CREATININE = _Test("laboratory", "2160-0", "Creatinine", "mg/dL", 0.7, 1.3)
 _CRP = _Test("laboratory", "1988-5", "C-reactive protein", "mg/L", 0, 5)
 _PULSE = _Test("vital-signs", "8867-4", "Heart rate", "/min", 60, 100)
@@ -160,11 +168,10 @@ def _observation(category: str, code: str, name: str, days: int) -> Resource:
 
 def _series(test: _Test, days: Sequence[int], values: Sequence[float]) -> Iterator[Resource]:
     for day, value in zip(days, values, strict=True):
-        flag = "H" if value > test.high else "L" if value < test.low else "N"
         yield _observation(test.category, test.code, test.name, day) | {
             "valueQuantity": _quantity(value, test.unit),
             "referenceRange": [{"low": _quantity(test.low, test.unit), "high": _quantity(test.high, test.unit)}],
-            "interpretation": [_concept(f"{_TERMS}/v3-ObservationInterpretation", flag)],
+            "interpretation": [_concept(f"{_TERMS}/v3-ObservationInterpretation", test.interpret(value))],
         }
 
 

@@ -142,7 +142,7 @@
     .columns :global(.quoted table) { font-size: 0.85rem; }
     .columns :global(.quoted :is(th, td)) { padding: 0.15rem 0.3rem; }
     .columns :global(.stacks thead) { position: absolute; width: 1px; height: 1px; overflow: hidden; clip-path: inset(50%); }
-    .columns :global(.stacks tbody tr) { display: flex; flex-wrap: wrap; align-items: baseline; column-gap: 0.5rem; padding: 0.15rem 0; }
+    .columns :global(.stacks tbody tr) { display: flex; flex-wrap: wrap; align-items: baseline; column-gap: 0.5rem; padding: 0.1rem 0; }
     .columns :global(.stacks tbody :is(th, td)) { width: auto; padding: 0; }
     .columns > :first-child :global(.detail[data-label]::before), .columns :global(.dose[data-label]::before) { content: attr(data-label) ': '; color: var(--soft); }
     .columns :global(.stacks .date) { margin-left: auto; font-size: 0.8rem; }
