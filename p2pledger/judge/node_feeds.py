@@ -20,6 +20,10 @@ REPLY_S = 1.5
 """How long a node may take, beyond the time that it was asked to wait."""
 UPGRADE_S = 60.0
 """How long a node without the feed is asked only for its height."""
+_PAUSED_S = 0.02
+"""If a timeout is noticed this late, our own process was paused and may have missed the reply. The node is then asked
+again, because a copy whose nodes count as down is used as it is.
+"""
 
 
 class Connections(NamedTuple):
@@ -79,8 +83,12 @@ class NodeFeeds:
     async def _ask(self, node: Node, request: FollowRows) -> News:
         if node not in self._working:
             return await self._probe(node, structs.replace(request, wait_ms=0))
-        with trio.move_on_after(request.wait_ms / 1000 + REPLY_S), suppress(*FAULTS):
-            return _checked(await self._connections().ledger.ask_with_retry(node, request, RowChanges), request)
+        for attempt in (request, structs.replace(request, wait_ms=0)):
+            deadline_s = trio.current_time() + attempt.wait_ms / 1000 + REPLY_S
+            with trio.move_on_at(deadline_s), suppress(*FAULTS):
+                return _checked(await self._connections().ledger.ask_with_retry(node, attempt, RowChanges), attempt)
+            if trio.current_time() < deadline_s + _PAUSED_S:
+                break
         self._working.discard(node)
         return None
 

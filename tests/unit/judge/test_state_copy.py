@@ -209,6 +209,17 @@ async def test_a_copy_outlasts_its_nodes_and_a_restart_for_a_day(member):
 
 
 @at_a_member
+async def test_a_service_that_was_paused_does_not_take_its_node_for_down(member):
+    await member.start()
+    await member.lose(NODE_PORTS[1:])
+    key = member.restrict(member.ann)
+    trio.lowlevel.current_clock().jump(60)
+    await trio.sleep(0.01)
+    await member.copy.catch_up()
+    assert member.has(key)
+
+
+@at_a_member
 async def test_a_copy_that_may_have_slept_through_a_block_needs_a_confirmation(member):
     await member.start()
     await member.stop()
