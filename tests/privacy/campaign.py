@@ -30,6 +30,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "protection": 6,
     "vault-feed": 3,
     "vault-ways": 4,
+    "backlog": 4,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

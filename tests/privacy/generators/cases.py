@@ -15,6 +15,7 @@ from tests.privacy.generators.label_changes import add_label_changes
 from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
 from tests.privacy.generators.scenes import (
+    backlog,
     blackout,
     crowd,
     feed,
@@ -33,6 +34,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
+SCENES |= {"backlog": backlog}
 
 
 def generate(mode: str, seed: int) -> Case:
