@@ -34,7 +34,7 @@ def test_a_patient_proves_which_records_were_shown(visit: Visit, tmp_path: Path)
         patient.renews_until("all that was allowed may have been shown")
         city.stop("gateway")  # A gateway that stops closes its leases.
         patient.renews_until("Was shown 2 records.")
-        patient.sees("Kinds of records: lab results and personal details")
+        patient.sees("Kinds of records: findings and personal details")  # A lease reports types, and no categories.
         toggle = patient.page.get_by_text("Which records?")
         toggle.click()
         patient.can_use("nothing is missing or changed")
