@@ -9,6 +9,7 @@ from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan
 from p2pledger.i18n import Language
 from p2pledger.primitives.errors import Code
+from p2pledger.records.essentials import essentials_id
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
 from tests.browser.test_restrictions import cards_of
@@ -44,7 +45,10 @@ def test_a_patient_attaches_a_condition_to_a_permission(visit: Visit, tmp_path: 
         patient.sees(german("consents.except.unenforced"))
         patient.page.locator("input[type=password]").fill(PASSWORD)
         patient.press(german("allow.agree"))
-        card, *_ = until(lambda: cards_of(world, world.persona(wallet).did), "the hospital has her permission")
+        pid = world.persona(wallet).did
+        until(lambda: len(cards_of(world, pid)) == 2, "the hospital has both halves of the usual permission")
+        cards = {one.consent_id: one for one in cards_of(world, pid)}
+        (card,) = (one for one in cards.values() if essentials_id(one.consent_id) in cards)
 
         assert world.doctor_asks(card.pid, card=card) is Code.OK
         world.types("contract", "retire", "window")
