@@ -104,8 +104,8 @@ class PatientChart(Value, frozen=True):
         is_incomplete = is_incomplete or lookup.may_lack_permitted
         is_in_doubt = self._hides_in_doubt(requester, index.at(at for at in range(len(items)) if at not in allowed))
         warnings = (*(lookup.warnings if is_incomplete or is_in_doubt else ()), *[IN_DOUBT] * is_in_doubt)
-        hides_ordinary = any(own == ("N",) for at, own in enumerate(labels) if at not in allowed)
-        warnings += (CLOSED_BY_MERGE,) * (hides_ordinary and self.rules.is_closed_by_merge(requester))
+        ordinary = index.at(at for at, own in enumerate(labels) if at not in allowed and own == ("N",))
+        warnings += (CLOSED_BY_MERGE,) * self._hides_by_merge(requester, ordinary)
         hidden = list[tuple[ExtractedResource, _Labels]]()
         if len(allowed) < len(lookup.items):
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
@@ -137,6 +137,12 @@ class PatientChart(Value, frozen=True):
         """Return whether any of these records is hidden only because its visit or author is unclear."""
         cleared = hidden if self.is_plain else self.directory.handles.without_doubt(hidden)
         return cleared != hidden and bool(self.rules.predict(requester, cleared))
+
+    def _hides_by_merge(self, requester: Requester, hidden: ChartIndex) -> bool:
+        """Return whether to warn of a closed chart. The warning must not reveal what the patient has chosen to hide."""
+        if not (hidden.entries and self.rules.is_closed_by_merge(requester)):
+            return False
+        return self.rules.would_open_without_merge(requester, self.directory.handles.without_doubt(hidden))
 
     async def _index(
         self,

@@ -22,7 +22,7 @@ from p2pledger.health.consent.reach import ReachQuery
 from p2pledger.health_wire.dry_run_api import PolicyCheck
 from p2pledger.http.errors import RequestError
 from p2pledger.judge.chain_judge import AskedChain, Case
-from p2pledger.judge.merged_charts import is_closed_by_merge
+from p2pledger.judge.merged_charts import is_closed_by_merge, without_closing
 from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.codec import Value
@@ -209,6 +209,12 @@ class Chart:
     def is_closed_by_merge(self, requester: Requester) -> bool:
         """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
         return is_closed_by_merge(ReachQuery(self.judge.rule, requester.reader, requester.purpose, self.setting))
+
+    def would_open_without_merge(self, requester: Requester, hidden: ChartIndex) -> bool:
+        """Return whether any of these ordinary records is hidden only because a merge has closed the chart."""
+        rule, reader = without_closing(self.judge.rule), requester.reader
+        reopened = replace(self, judge=replace(self.judge, rule=rule))
+        return bool(reopened._search(requester, hidden, lambda request, _: rule.decide(request, reader, self.setting)))
 
     def opens_all_sensitive(self, requester: Requester) -> bool:
         """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
