@@ -516,7 +516,8 @@ class CustodianDispatcher:
             return ConsentsDescription(PatientReply(None))
         merged = tuple((height, _encoded(other)) for height, other in held.merged)
         patient = PatientReply(_encoded(held), cards, merged, held.paper_only_for, is_waiting=not is_ours)
-        details = tuple((consent_id, encode(detail)) for consent_id, detail in held.details.items())
+        by_consent = {consent_id: detail for one in held.identities for consent_id, detail in one.details.items()}
+        details = tuple((consent_id, encode(detail)) for consent_id, detail in by_consent.items())
         for _, other in held.merged:
             await self._proposals.settle(other.pid)
         names = await self._cards.names(other.pid for _, other in held.merged)

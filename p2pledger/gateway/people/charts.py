@@ -1,6 +1,7 @@
 """Put together what decides about a patient: the copy of the state, and the names that only her custodian has."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TypeAlias
 
@@ -67,7 +68,8 @@ class Charts:
             newer = (one for one in held.consents if one.granted > names.status.changed)
             if lacks_cards(judge, [*newer, *(one.source for one in judge.rule.denials)]):
                 raise Unavailable("the vault service is down, and may have a card that says whom a consent names")
-        return names.pid, self._chart(judge, cards, is_waiting=names.is_waiting and not is_on_chain)
+        chart = self._chart(judge, cards, is_waiting=names.is_waiting and not is_on_chain)
+        return names.pid, replace(chart, has_cached_names=True) if fresh is None else chart
 
     async def _from_node(self, patient: _Patient) -> tuple[bytes | None, Chart]:
         custodian = self._custodian

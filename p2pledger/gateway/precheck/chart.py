@@ -107,6 +107,8 @@ class Chart:
     """Returns the same patient's chart as it is now."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
+    has_cached_names: bool = False
+    """Whether the custodian service was down, so that the ids of her merged charts may be out of date."""
     _extents: dict[Hashable, tuple[str, str]] = field(default_factory=dict, compare=False, repr=False)
 
     @property

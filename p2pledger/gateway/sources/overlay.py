@@ -23,9 +23,10 @@ from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SERVICE, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.labels.lookup import LOOKUP_FAILED
+from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
@@ -56,6 +57,7 @@ from p2pledger.http.memory import released_on_failure, separate_account
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
 _NOT_LOCATED = "Records may be missing, because the gateway's database is unavailable. Try again shortly."
+_MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
 V = TypeVar("V", Match, GrantedRecord)
 
 
@@ -279,7 +281,8 @@ class OverlayReader:
         requester, warnings = await self.authoriser.requester(query), list[str]()
         others = await self.authoriser.merged(query, requester, patient)
         warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
-        if fetched is not None or tuple(resource_types) == ("Patient",):
+        merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
+        if is_alone:
             others = ()
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
             others, warnings = (), [MERGED_NOT_COVERED]
@@ -293,6 +296,8 @@ class OverlayReader:
             allow_time_for(self.upstream.records_max)
             return await self.search(query, resource_types, patient, parameters, replace(part, enough=PAGE_MAX))
         charts, listing = enough
+        if not is_alone and patient in charts:
+            warnings += await self._check_cached_merges(charts[patient].chart.rules, merged)
         matches, asked = listing.matches, (*resource_types, *parameters)
         if await self.authoriser.has_new_links(query, requester, patient, asked, tuple(one.key for one in matches)):
             return await self.search(query, resource_types, patient, parameters, part, fetched)
@@ -303,6 +308,20 @@ class OverlayReader:
         withheld = self._withheld(((x.item, x.patients) for x in fetch.before_cut(listing.withheld)), parameters)
         page = await gate.select(query, listed, part, partial(self._open_charts, query, charts))
         return self._remember_targets(query, fetch.finish(page.with_warnings(warnings))).with_warnings(withheld)
+
+    async def _check_cached_merges(self, chart: Chart, others: Sequence[str]) -> list[str]:
+        """Compare a patient's other ids with the chain's merges, if the custodian service is down.
+
+        Return a warning after a merge. Raise NO_SERVICE after a separation, since one chart is now somebody else's.
+        """
+        if not chart.has_cached_names:
+            return []
+        cached = {await self.authoriser.directory.pid(one) for one in others}
+        current = {one.pid for one in chart.held.identities}
+        if not cached <= current:
+            raise RequestError(NO_SERVICE, "a merge has been undone since the vault service last answered")
+        confirmed = current - {one.pid for one in (chart.held, *chart.judge.unconfirmed)}
+        return [] if confirmed <= cached else [_MERGE_UNKNOWN]
 
     async def _list_enough(
         self, query: RecordQuery, requester: Requester, fetch: PageFetch

@@ -301,7 +301,9 @@ class VaultSessions:
             records.append([Readable(_with_id(record), ticket, custodian, is_limited) for record in part.records])
         if not requests:
             requests.append(self._denial(requester, unknown_record(pid, custodian.organisation), listing))
-        decided = await self._decisions.decide(requester, requests, may_wait=False)
+        # A refusal needs no keys, so it can wait in the journal. Failing instead would reveal that the patient exists.
+        is_refused = not pieces and not requester.is_waiting
+        decided = await self._decisions.decide(requester, requests, may_wait=is_refused)
         allowed = tuple(record for place in sorted(decided.places) for record in records[place])
         # A consent or a policy may count the accesses. A warning about a denied sensitive part would reveal it.
         denied = (one.record for place, some in enumerate(records) if place not in decided.places for one in some)

@@ -15,12 +15,12 @@ from p2pledger.vault.judge_wire import GetChartNames
 from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
-from tests.privacy.oracle.consents import Consent, Merge
+from tests.privacy.oracle.consents import Consent, Merge, Selection
 from tests.privacy.oracle.queries import Read, Search, Summary
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Join, Suspend, Wait
+from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Join, Part, Suspend, Wait
 
 pytestmark = pytest.mark.slow
 _RESULTS = (
@@ -132,3 +132,25 @@ def test_an_emergency_summary_respects_a_duplicates_ban_while_the_search_for_cha
 def test_an_emergency_summary_opens_if_the_vault_service_fails_to_follow_links(monkeypatch):
     _fail_at(monkeypatch, EnrolWithDetails)
     assert play(Case(_WITH_TWIN, (_GLASS,))).exchanges[-1].status == 200
+
+
+def test_without_the_vault_service_a_chart_is_not_served_by_outdated_merges():
+    start, merge = replace(_WITH_TWIN, settings=Settings("overlay", "basic-normal")), Join(Merge(1, "ann", "twin"))
+    outage = Wait(2), Fail("custodian"), _SEARCH, Fail(None)
+    steps = _SEARCH, merge, *outage, _SEARCH, *outage, Part(1), *outage
+    answers = [(one.status, "merged chart may be missing" in one.text) for one in play(Case(start, steps)).exchanges]
+    assert answers == [(200, False), (200, True), (200, False), (200, False), (503, False)]
+
+
+def test_a_duplicates_restriction_binds_only_its_own_reader_at_a_gateway_without_a_copy():
+    block = Grant(Consent(1, "twin", reader=OURS, excludes=Selection("person", "dr-klein")))
+    steps = _SEARCH, Join(Merge(2, "ann", "twin")), Fail("gateway's nodes"), block, Wait(2)
+    asks = _SEARCH, replace(_SEARCH, caller=Caller("dr-klein"))
+    assert [one.status for one in play(Case(_WITH_TWIN, (*asks, *steps, *asks))).exchanges[-2:]] == [200, 403]
+
+
+def test_without_a_quorum_a_vault_refuses_an_objector_like_an_unknown_patient():
+    start = replace(_START, settings=Settings("vault", "basic-normal"))
+    unknown = replace(_SEARCH, query=Search("Observation", "nobody"))
+    steps = _SEARCH, Grant(Consent(1, "ann", "objection")), Fail("quorum"), Wait(2), _SEARCH, unknown
+    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 403, 403]
