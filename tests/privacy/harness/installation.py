@@ -35,6 +35,8 @@ _ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", 
 _LONG_AGO = "2024-06-01T00:00:00Z"
 _NEW_NONCE_S = 25.0
 """A journalled access whose nonce was taken is signed again after 20 seconds."""
+_QUOTA_WINDOW_S = 3600.0
+"""The chain accepts the journalled accesses of a reader whose quota is used up only in the next window."""
 _RECOVERY_S = 8.0
 """Enough for every client to have connected again, and for the journal to have been sent."""
 
@@ -156,8 +158,9 @@ class Installation:
     async def settle_journals(self) -> set[bytes]:
         """Give our gateways the time to send their journals. Return the accesses that they have listed for review."""
         ours = [one.parent for one in self._folder.glob("gateway-*/gateway.db") if THEIRS not in one.parent.name]
-        if any(gateway.journal_of(one, self.custodians[OURS])[0] for one in ours):
-            await _wait(_NEW_NONCE_S)
+        for wait_s in (_NEW_NONCE_S, *[_QUOTA_WINDOW_S] * bool(self.state.over_quota)):
+            if any(gateway.journal_of(one, self.custodians[OURS])[0] for one in ours):
+                await _wait(wait_s)
         return {access for one in ours for access in gateway.journal_of(one, self.custodians[OURS])[1]}
 
     def keys_of(self, subject: str) -> Persona:

@@ -198,9 +198,11 @@ class Transcript:
         down = takewhile(lambda one: not one[1].outages.isdisjoint(outages), earlier)
         return min((time_s for time_s, _ in down), default=exchange.start_s)
 
-    def until_recovery(self, exchange: Exchange) -> list[State]:
-        """Return the states from an exchange to the end of its outage."""
-        return [*takewhile(lambda one: one.outages, self.states_between(exchange.end_s, float("inf")))]
+    def until_recovery(self, exchange: Exchange, after_s: float = 0) -> list[State]:
+        """Return the states from an exchange to the first moment without an outage that is at least this much later."""
+        meanwhile = self.states_between(exchange.end_s, exchange.end_s + after_s) if after_s else []
+        later = self.states_between(exchange.end_s + after_s, float("inf"))
+        return [*meanwhile, *takewhile(lambda one: one.outages, later)]
 
     def before(self, exchange: Exchange) -> list[Exchange]:
         return [one for one in self.exchanges if one.end_s < exchange.start_s]

@@ -10,12 +10,15 @@ from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.readers import CARER
 from tests.privacy.oracle.records import OURS, THEIRS, Record
+from tests.privacy.oracle.state import State
 from tests.privacy.oracle.transcript import Detail, Exchange, Line
 
 _finding = partial(Finding, "logged")
 _LEASE_S, _VAULT_ACCESS_S = 300.0, 900.0
 _SAME_DENIAL_S = 600.0
 """For how long one entry may stand for equal refusals."""
+_NEW_NONCE_S = 25.0
+"""If another gateway has used an access's nonce, it is signed again after 20 seconds, and decided only then."""
 _SIGNED_FOR_S = 22.9 * 3600
 _ROUNDING_S = 0.002
 
@@ -134,8 +137,18 @@ def _allowed(judge: Judge, exchange: Exchange, chart: str) -> list[Line]:
     return lines if _is_overtaken(judge, exchange) else [one for one in lines if one.is_allowed]
 
 
+def _until_decided(judge: Judge, exchange: Exchange) -> list[State]:
+    """Return the states in which the chain may have decided on an answer from an outage."""
+    later, state = judge.transcript.until_recovery(exchange), exchange.state
+    if later and exchange.ask.caller.subject in state.over_quota:  # The chain decides only in the next window.
+        later = judge.transcript.states_between(exchange.end_s, float("inf"))
+    elif later and state.settings.gateways > 1:
+        later += judge.transcript.until_recovery(exchange, after_s=_NEW_NONCE_S)
+    return later
+
+
 def _is_overtaken(judge: Judge, exchange: Exchange) -> bool:
-    later = judge.transcript.until_recovery(exchange)
+    later = _until_decided(judge, exchange)
     return any(one.rights != view.state.rights for one in later for view in judge.views(exchange))
 
 
@@ -157,7 +170,7 @@ def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, ma
     first_s, last_s = first.start_s - earlier_s - _ROUNDING_S, float("inf") if may_follow else exchange.end_s
     found = (one for one in judge.transcript.lines[chart] if first_s <= one.time_s <= last_s)
     # The gateway reports in its own name what it has shown to somebody whose key no node accepts any more.
-    is_gone = any(caller.subject in one.departed | one.suspended for one in judge.transcript.until_recovery(exchange))
+    is_gone = any(caller.subject in one.departed | one.suspended for one in _until_decided(judge, exchange))
     purposes = {one.purpose(first.ask.caller) for one in judge.views(first)} if caller.subject != CARER else {"PWATRNY"}
     return [one for one in found if one.reader in (caller.subject, *["gateway"] * is_gone) and one.purpose in purposes]
 

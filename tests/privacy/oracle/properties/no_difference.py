@@ -41,6 +41,7 @@ def choose_absent(judges: Sequence[Judge]) -> tuple[frozenset[str], list[Exchang
     # The chain is not asked about a write, so a writer can tell whether a patient exists.
     same = [one for one in same if not (has_patient and isinstance(one.query, queries.Create | queries.Update))]
     same = [one for one in same if not _remembers(judges[0], one, absent) and not _proves_a_copy(judges[0], one)]
+    same = [one for one in same if not _has_lost_its_copy(judges[0].transcript, one, absent)]
     return absent, [one for one in same if one.origin is None or one.origin in same]
 
 
@@ -94,6 +95,16 @@ def _is_comparable(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Message):  # Many are meant to meet a hidden record, and must not copy it.
         return False
     return not is_faulty and exchange.changed_s is None and not isinstance(exchange.query, _SEES_EVERYTHING)
+
+
+def _has_lost_its_copy(transcript: Transcript, exchange: Exchange, absent: Collection[str]) -> bool:
+    """A gateway that is cut off and has missed a block can fail whoever is asked for. Only one world has that block."""
+    if exchange.status != 503 or "gateway's nodes" not in exchange.state.outages:
+        return False
+    cut_s, now = transcript.began_s(exchange, {"gateway's nodes"}), exchange.state
+    then = transcript.states_between(cut_s, cut_s)[0]
+    missed = (one for one in now.consents if one not in then.consents or one.number in now.revoked - then.revoked)
+    return any(f"Patient/{one.chart}" in absent for one in missed)
 
 
 def _proves_a_copy(judge: Judge, exchange: Exchange) -> bool:
