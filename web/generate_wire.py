@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import msgspec.inspect as schema
 
+from p2pledger.gateway.r4 import SHARED_TYPES
 from p2pledger.primitives.codec import ByLength
 
 FOLDER = Path(__file__).parent / "src" / "core" / "wire"
@@ -334,6 +335,11 @@ def _encoders(lines: Sequence[str]) -> str:
     return "\n".join([_NOTE, imports, *map(_encoder, paths)])
 
 
+def _shared_types() -> str:
+    names = "".join(f"  {one!r},\n" for one in sorted(SHARED_TYPES))
+    return f"{_NOTE}\n/** `p2pledger.gateway.r4.SHARED_TYPES` */\nexport const SHARED_TYPES = [\n{names}]\n"
+
+
 def _camel_case(name: str) -> str:
     return re.sub(r"_(\w)", lambda found: found[1].upper(), name)
 
@@ -341,7 +347,7 @@ def _camel_case(name: str) -> str:
 def render() -> dict[str, str]:
     """Return the source of each generated file, by its name."""
     homes: dict[str, tuple[str, object]] = {}
-    files = {}
+    files = {"shared-types.ts": _shared_types()}
     for name, paths in MODULES.items():
         module = Module(name, homes)
         for path in paths:

@@ -4,6 +4,7 @@ import { type Bytes, fail, random } from '../core/bytes'
 import { type Value, unpack } from '../core/codec'
 import { boxOpener } from '../core/opening'
 import { bytes, row, text } from '../core/rows'
+import { SHARED_TYPES } from '../core/wire/shared-types'
 import type { Answer, Get } from './gateway'
 
 /** The fields of an AskChart of p2pledger/http/federation_wire.py. */
@@ -36,8 +37,8 @@ export type Exchange = (
 
 /** Translate the target of a search or of `$everything`. Null for anything else. */
 function searchOf(path: string, query: URLSearchParams): Search | null {
-  if (path.endsWith('/$everything') && query.has('_type') && !query.has('_typeFilter')) {
-    const types = (query.get('_type') ?? '').split(',').filter((one) => one !== 'Medication')
+  if (path.endsWith('/$everything') && !query.has('_typeFilter')) {
+    const types = (query.get('_type')?.split(',') ?? SHARED_TYPES).filter((one) => one !== 'Medication')
     // Letters can be large, so they come in pages.
     const count = types.includes('DiagnosticReport') ? Number(query.get('_count')) : null
     return { types, parameters: [], count, sort: '' }
