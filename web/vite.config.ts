@@ -96,7 +96,7 @@ export default defineConfig({
             { name: 'patient', test: /src\/(screens|core\/opening|parts\/Table|patient\/sign-in\/(copying|way-back))\.(ts|svelte)$/, priority: 1 },
             // The same goes for what her later screens share with an open chart or with the consoles.
             { name: 'shared', test: /src\/(patient\/(sources|carers\/appointments)|parts\/Slip|clinical\/entries|core\/care-links)\.(ts|svelte)$/ },
-            { name: 'phrase', test: /src\/(core\/phrase\.ts|patient\/ReadWallet\.svelte)$/ },
+            { name: 'phrase', test: /src\/(core\/phrase\.ts|patient\/(ReadWallet|sign-in\/CopyStatus)\.svelte)$/ },
           ],
         },
         chunkFileNames: ({ name }) => `assets/${folderOf(name)}[name]-[hash].js`,
