@@ -541,7 +541,7 @@ class VaultReader:
         """Return the version ids of the records that the reader could request now, without asking the chain."""
         requester, found = await self._requester(query), set[str]()
         for vault, pid in await self._charts(patient):
-            for part in (await vault.custodian.changed(requester.keys, pid, requester.purpose, b"")).parts or ():
+            for part in (await listing_of(requester, vault.custodian, pid, b"")).parts or ():
                 served = served_part(requester, part)
                 found.update(version_id(record.ref) for record in (() if served is None else served.records))
         return found

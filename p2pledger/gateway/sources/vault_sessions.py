@@ -22,12 +22,14 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.gateway.time_limits import allow_time_for, wait_while_alive
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
@@ -302,8 +304,7 @@ class VaultSessions:
         if not requests:
             requests.append(self._denial(requester, unknown_record(pid, custodian.organisation), listing))
         # A refusal needs no keys, so it can wait in the journal. Failing instead would reveal that the patient exists.
-        is_refused = not pieces and not requester.is_waiting
-        decided = await self._decisions.decide(requester, requests, may_wait=is_refused)
+        decided = await self._decisions.decide(requester, requests, may_wait=not pieces)
         allowed = tuple(record for place in sorted(decided.places) for record in records[place])
         # A consent or a policy may count the accesses. A warning about a denied sensitive part would reveal it.
         denied = (one.record for place, some in enumerate(records) if place not in decided.places for one in some)
@@ -400,7 +401,12 @@ def _key(requester: Requester, custodian: CustodianClient, pid: bytes) -> _Key:
 
 
 async def listing_of(requester: Requester, custodian: CustodianClient, pid: bytes, stamp: bytes) -> ChartListing:
-    """Ask a custodian what the reader would be allowed, unless the list with this stamp holds. Raise CannotCosign."""
+    """Ask a custodian what the reader would be allowed, unless the list with this stamp holds.
+
+    Raise CannotCosign, or NO_LEDGER while the chain lacks the reader's new role, since the list would be for the old.
+    """
+    if requester.is_waiting:
+        raise RequestError(NO_LEDGER)
     ask = partial(custodian.changed, requester.keys, pid, requester.purpose, stamp, requester.colleague)
     try:
         return await wait_while_alive(ask, partial(_is_alive, custodian))

@@ -17,10 +17,10 @@ from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.consents import Consent, Merge, Selection
 from tests.privacy.oracle.queries import Read, Search, Summary
-from tests.privacy.oracle.readers import Caller
+from tests.privacy.oracle.readers import Caller, Employee
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Depart, Fail, Grant, Interrupted, Join, Part, Suspend, Wait
+from tests.privacy.oracle.steps import Ask, Case, Depart, Employ, Fail, Grant, Interrupted, Join, Part, Suspend, Wait
 
 pytestmark = pytest.mark.slow
 _RESULTS = (
@@ -154,3 +154,9 @@ def test_without_a_quorum_a_vault_refuses_an_objector_like_an_unknown_patient():
     unknown = replace(_SEARCH, query=Search("Observation", "nobody"))
     steps = _SEARCH, Grant(Consent(1, "ann", "objection")), Fail("quorum"), Wait(2), _SEARCH, unknown
     assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 403, 403]
+
+
+def test_an_access_to_a_vault_ends_when_its_readers_new_role_waits_for_a_quorum():
+    start, flags = replace(_START, settings=Settings("vault", "basic-normal")), Search("Flag", "ann")
+    steps = _SEARCH, Fail("quorum"), Employ("dr-weber", Employee("nurse")), Wait(5), replace(_SEARCH, query=flags)
+    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 503]
