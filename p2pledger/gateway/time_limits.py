@@ -1,30 +1,46 @@
-"""Limit the time of a request, and allow more to one that has to go through a long chart."""
+"""Limit the time of a request and of its steps, and allow more to one that has to go through a long chart."""
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
-from typing import TypeVar
+from itertools import chain
+from typing import TypeAlias, TypeVar
 
 import trio
 
+from p2pledger.primitives.errors import P2PLedgerError
+
 T = TypeVar("T")
+_Extend: TypeAlias = Callable[[float], None]
 RECORD_S = 0.001
 """The time that is allowed for going through one more record."""
-_ASK_EVERY_S = 2.0
-_EXTRA_S_MAX = 60.0
-_limit: ContextVar[tuple[trio.CancelScope, float] | None] = ContextVar("time_limit", default=None)
-"""The current request's scope, and the latest deadline that it can get."""
+EXTRA_S_MAX = 60.0
+_ASK_EVERY_S = 0.5
+_GRACE_S = 10.0
+"""A service answers nothing while it encodes the longest list, and sending that takes seconds too."""
+_limits: ContextVar[tuple[_Extend, ...]] = ContextVar("time_limits", default=())
+"""For each limit that the current task runs under, the function that extends it."""
 
 
 @contextmanager
 def time_limit(seconds: float) -> Iterator[trio.CancelScope]:
-    """Work like `trio.move_on_after`, except that `allow_time_for` can put the deadline off."""
-    with trio.move_on_after(seconds) as scope:
-        outer = _limit.set((scope, scope.deadline + _EXTRA_S_MAX))
-        try:
-            yield scope
-        finally:
-            _limit.reset(outer)
+    """Work like `trio.move_on_after`, except that a long chart puts off the deadline, and those around it."""
+
+    def extend(extra_s: float) -> None:
+        scope.deadline = min(scope.deadline + extra_s, latest_s)
+
+    with trio.move_on_after(seconds) as scope, _under(extend):
+        latest_s = scope.deadline + EXTRA_S_MAX
+        yield scope
+
+
+@contextmanager
+def fail_after_limit(seconds: float) -> Iterator[None]:
+    """Work like `time_limit`, but raise trio.TooSlowError when the time is up."""
+    with time_limit(seconds) as scope:
+        yield
+    if scope.cancelled_caught:
+        raise trio.TooSlowError
 
 
 def allow_time_for(records: int) -> None:
@@ -32,16 +48,17 @@ def allow_time_for(records: int) -> None:
     _extend(records * RECORD_S)
 
 
-async def wait_while_alive(work: Callable[[], Awaitable[T]], is_alive: Callable[[], Awaitable[bool]]) -> T:
-    """Wait for a service's work of unknown size. That time does not count while the service answers other requests."""
+async def wait_while_busy(work: Callable[[], Awaitable[T]], needs_time: Callable[[], Awaitable[bool]]) -> T:
+    """Wait for a service's work of unknown size. That time does not count while the service says that it needs it."""
 
     async def extend() -> None:
-        since_s = trio.current_time()
-        await trio.sleep(_ASK_EVERY_S)
-        while await is_alive():
-            _extend(trio.current_time() - since_s)
-            since_s = trio.current_time()
-            await trio.sleep(_ASK_EVERY_S)
+        since_s = trio.current_time() - _GRACE_S
+        with suppress(P2PLedgerError):  # The service is down, or too old to say.
+            while True:
+                await trio.sleep(_ASK_EVERY_S)
+                if await needs_time():
+                    _extend(trio.current_time() - since_s)
+                    since_s = trio.current_time()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(extend)
@@ -54,7 +71,47 @@ async def wait_while_alive(work: Callable[[], Awaitable[T]], is_alive: Callable[
     raise failure
 
 
+class ExtraTimeLock:
+    """A lock whose waiters get the same extra time as its holder, since they wait for the same long chart."""
+
+    def __init__(self) -> None:
+        self._lock, self._extra_s = trio.Lock(), 0.0
+        self._waiting = list[tuple[_Extend, ...]]()
+
+    def locked(self) -> bool:
+        return self._lock.locked()
+
+    @asynccontextmanager
+    async def held(self) -> AsyncIterator[None]:
+        """Hold the lock for the block."""
+        _extend(self._extra_s)
+        self._waiting.append(limits := _limits.get())
+        try:
+            await self._lock.acquire()
+        finally:
+            self._waiting.remove(limits)
+        try:
+            with _under(self._share):
+                yield
+        finally:
+            self._extra_s = 0.0
+            self._lock.release()
+
+    def _share(self, seconds: float) -> None:
+        self._extra_s += seconds
+        for extend in chain(*self._waiting):
+            extend(seconds)
+
+
+@contextmanager
+def _under(limit: _Extend) -> Iterator[None]:
+    outer = _limits.set((*_limits.get(), limit))
+    try:
+        yield
+    finally:
+        _limits.reset(outer)
+
+
 def _extend(seconds: float) -> None:
-    if (limit := _limit.get()) is not None:
-        scope, latest_s = limit
-        scope.deadline = min(scope.deadline + seconds, latest_s)
+    for extend in _limits.get():
+        extend(seconds)

@@ -76,5 +76,17 @@ class OwnKeysReply(Record, frozen=True, tag=422):
     is_on: bool
 
 
-SearchRequest: TypeAlias = FilterRecords | FetchWithKeys | AskOwnKeys
-SearchReply: TypeAlias = MatchesReply | KeysReply | OwnKeysReply
+class AskListProgress(Record, frozen=True, tag=423):
+    """Ask why the list of a chart has not come yet, as the reader who waits for it. Reply: ListProgressReply."""
+
+    pid: Bytes16
+
+
+class ListProgressReply(Record, frozen=True, tag=423):
+    """Whether the service is still listing, and has taken no longer than the chart's length explains."""
+
+    needs_time: bool
+
+
+SearchRequest: TypeAlias = FilterRecords | FetchWithKeys | AskOwnKeys | AskListProgress
+SearchReply: TypeAlias = MatchesReply | KeysReply | OwnKeysReply | ListProgressReply

@@ -23,6 +23,7 @@ from p2pledger.vault.custodian_wire import (
     ListVersions,
 )
 from p2pledger.vault.patient_wire import FetchOwn, FetchOwnPart, OwnReply
+from p2pledger.vault.search_wire import AskListProgress
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
 """The largest request from a reader. A scope of 10,000 records takes 210 KB."""
@@ -113,7 +114,9 @@ class BriefKeys(Record, frozen=True, tag=72):
     after: Annotated[bytes, Meta(max_length=32)]
 
 
-ReaderQuestion: TypeAlias = FetchRecords | ListAllowed | ListChanged | ListVersions | ListCosigned | FindSharedIds
+ReaderQuestion: TypeAlias = (
+    FetchRecords | ListAllowed | ListChanged | ListVersions | ListCosigned | FindSharedIds | AskListProgress
+)
 
 
 class AskStandIn(Record, frozen=True, tag=73):

@@ -1,6 +1,6 @@
 """List the records of a chart that the chain would allow a reader now, and that the vault can actually serve."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import NamedTuple, TypeAlias
@@ -15,6 +15,7 @@ from p2pledger.custodian.service.chart_pages import classes_in, page_of
 from p2pledger.custodian.service.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
 from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.list_progress import ListProgress
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.record_safeguards import RecordSafeguards
 from p2pledger.fhir.origins import UNKNOWN
@@ -92,6 +93,7 @@ class ChartLists:
         """A failover replica has no `custodian`."""
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
+        self.progress = ListProgress()
         self.wholes = ChartWholes(vault, can_decrypt=custodian is not None)
         self._priorities = ChartPriorities(vault)
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
@@ -111,6 +113,10 @@ class ChartLists:
         self, reader: AccountKey, request: ListChanged, colleague: AccountKey | None = None
     ) -> ChangedReply:
         """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
+        with self.progress.listing(reader, request.question.pid):
+            return await self._changed(reader, request, colleague)
+
+    async def _changed(self, reader: AccountKey, request: ListChanged, colleague: AccountKey | None) -> ChangedReply:
         judge = await self._judge(reader, request.question.pid, colleague)
         stamp = await self._stamp(judge)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
@@ -197,7 +203,7 @@ class ChartLists:
         held, pid, setting = judge.held, judge.held.pid, judge.patient.setting
         ledger, known = self._ledger(), self._batches.get(pid, frozenset())
         new, withheld = await trio.to_thread.run_sync(
-            lambda: ([one.batch_id for one in self._vault.chart(pid, known)], self._vault.withheld())
+            lambda: ([one.batch_id for one in self._manifests(pid, known)], self._vault.withheld())
         )
         self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
         identities = held.identities
@@ -323,7 +329,7 @@ class ChartLists:
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
-        kept = await trio.to_thread.run_sync(lambda: list(self._vault.chart(pid)))
+        kept = await trio.to_thread.run_sync(lambda: list(self._manifests(pid)))
         manifests, erased = await self._committed_batches(kept)
         if not manifests:
             return ChartIndex(pid, pid, ()), []
@@ -337,6 +343,9 @@ class ChartLists:
         # A reduced copy goes with its original, as soon as that is superseded, withheld or erased.
         entries = (one for one in available.values() if one.original is None or one.original in available)
         return replace(chart, entries=tuple(entries)), manifests
+
+    def _manifests(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
+        return self.progress.counted(self._vault.chart(pid, known))
 
     async def _committed_batches(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
         """Return the batches that are committed on the chain, and the erased records of each."""

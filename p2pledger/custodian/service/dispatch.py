@@ -171,7 +171,7 @@ from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.rules_wire import RulesRequest
-from p2pledger.vault.search_wire import AskOwnKeys, FilterRecords, OwnKeysReply, SearchRequest
+from p2pledger.vault.search_wire import AskListProgress, AskOwnKeys, FilterRecords, OwnKeysReply, SearchRequest
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
@@ -270,6 +270,8 @@ class CustodianDispatcher:
             raise refusal(request)
         if isinstance(request, FilterRecords):
             return await self.filters.answer(caller.key, request)
+        if isinstance(request, AskListProgress):
+            return self._lists.progress.of(caller.key, request.pid)
         if isinstance(request, AskOwnKeys):
             return OwnKeysReply(self.fetch_for_keys is not None)
         if self.fetch_for_keys is None or not request.access_id.startswith(GATEWAY):

@@ -27,6 +27,7 @@ from p2pledger.vault.custodian_wire import (
     SharedIdsReply,
 )
 from p2pledger.vault.objects import ObjectStore
+from p2pledger.vault.search_wire import AskListProgress
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import (
     Answer,
@@ -84,6 +85,8 @@ class FailoverReplica:
             return await hand_out(caller.key, request, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
         if isinstance(request, ListAllowed):
             return await self._lists.allowed(caller.key, request)
+        if isinstance(request, AskListProgress):
+            return self._lists.progress.of(caller.key, request.pid)
         if isinstance(request, FindSharedIds):
             return SharedIdsReply(None)  # A replica can lack batches, so it cannot confirm that an id is unique.
         question, colleague = (

@@ -33,7 +33,7 @@ from p2pledger.vault.privacy_wire import KeepStaffNames, PatientPrivacyRequest
 from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.rights_wire import RightsRequest
 from p2pledger.vault.rules_wire import RulesRequest
-from p2pledger.vault.search_wire import AskOwnKeys, FetchWithKeys, FilterRecords
+from p2pledger.vault.search_wire import AskListProgress, AskOwnKeys, FetchWithKeys, FilterRecords
 from p2pledger.vault.staff_wire import StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, ListSummaryPage
 from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy
@@ -85,7 +85,7 @@ _TABLE = (
     (FetchRecords | FetchOwn | FetchOwnPart | ProxyRequest, ANYBODY, ANSWERED),
     (wire.ListAllowed | wire.ListChanged | wire.ListVersions, OWN | PARTNER | PATIENT, ANSWERED),
     (ListPage | ListSummaryPage | wire.ListCosigned | FindCosigners | FindChart, OWN | PARTNER, ANSWERED),
-    (ConfirmChart, OWN | PARTNER, ANSWERED),
+    (ConfirmChart | AskListProgress, OWN | PARTNER, ANSWERED),
     (FilterRecords, OWN | PARTNER | PATIENT, ANSWERED),
     (FetchWithKeys | AskOwnKeys, OWN, ANSWERED),
     (wire.ListDoubts, OWN | PARTNER | PATIENT, ANSWERED),

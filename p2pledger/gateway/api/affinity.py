@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from p2pledger.gateway.api.forwarding import NO_WORKER, Endpoint, Forwarding
 from p2pledger.gateway.api.streaming import time_limit_s
+from p2pledger.gateway.time_limits import EXTRA_S_MAX
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
 from p2pledger.http.errors import RequestError
 from p2pledger.http.memory import reserve
@@ -44,8 +45,9 @@ class Affinity:
             worker = await self._callers_worker(request, limit_s)
             if worker == self.number:
                 return await endpoint(request)
-            # The request may first wait for its turn there.
-            with trio.move_on_after(limit_s + time_limit_s(request, route, limit_s) + 1):
+            # The request may first wait for its turn there, and a search of a long chart gets extra time.
+            extra_s = EXTRA_S_MAX if request.method == "GET" or request.url.path.endswith("/_search") else 0
+            with trio.move_on_after(limit_s + time_limit_s(request, route, limit_s) + extra_s + 1):
                 response = await self.forwarding.forward(worker, endpoint_id, request)
                 if request.method == "GET":  # A write has happened by now, so its response must not be refused.
                     reserve(len(response.body))

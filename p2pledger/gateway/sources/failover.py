@@ -4,20 +4,22 @@ A request goes first to the custodian's own services, which share their state an
 answers, a reader's request goes to the custodian's failover replica (`custodian/service/failover.py`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from functools import partial
+from typing import Any, TypeVar
 
 import structlog
 import trio
 
-from p2pledger.gateway.time_limits import RECORD_S
+from p2pledger.gateway.time_limits import RECORD_S, fail_after_limit, wait_while_busy
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.custodian_wire import ListChanged, ListCosigned
 from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.search_wire import FilterRecords, SearchRequest
+from p2pledger.vault.search_wire import AskListProgress, FilterRecords, ListProgressReply, SearchRequest
 from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
@@ -35,7 +37,7 @@ class Failover:
     custodian: bytes
     replica: VaultAddress
     timeout_s: float
-    """How long to wait for the custodian's own answer."""
+    """How long to wait for the custodian's own answer, unless it is listing a long chart."""
     silent_until_s: float = float("-inf")
     """Until this time, requests skip the custodian and go straight to the replica."""
     served_s: float = float("-inf")
@@ -65,24 +67,32 @@ class FailoverLinks(VaultConnectionPool):
                 with trio.move_on_after(failover.timeout_s + searched * RECORD_S):
                     return await self._ask_custodian(address, request, kind, reader)
             raise Unavailable(f"{address} does not answer in time")
-        if failover is None or not isinstance(request, ReaderQuestion):
+        if not isinstance(request, ReaderQuestion):
             return await self._ask_custodian(address, request, kind, reader)
+        ask_custodian = partial(self._ask_custodian, address, reader=reader)
+        if failover is None:
+            return await _patiently(ask_custodian, request, kind)
         if failover.silent_until_s <= trio.current_time():
             try:
-                with trio.fail_after(failover.timeout_s):
-                    return await self._ask_custodian(address, request, kind, reader)
+                with fail_after_limit(failover.timeout_s):
+                    return await _patiently(ask_custodian, request, kind)
             except (Unavailable, PeerFault, trio.TooSlowError):
                 failover.silent_until_s = trio.current_time() + _SKIP_CUSTODIAN_S
                 _log.warning("vault_silent", vault=address.name)
         try:
-            found = await super().ask(failover.replica, AskStandIn(failover.custodian, request), kind, reader)
+            found = await _patiently(partial(self._ask_replica, failover, reader=reader), request, kind)
         except (Unavailable, PeerFault, Rejected) as error:
             if isinstance(error, Rejected) and error.code is not Code.E_FORMAT:  # An older vault replies E_FORMAT.
                 raise
             _log.warning("stand_in_failed", reason=str(error))
-            return await self._ask_custodian(address, request, kind, reader)
+            return await _patiently(ask_custodian, request, kind)
         failover.served_s = trio.current_time()
         return found
+
+    async def _ask_replica(
+        self, failover: Failover, request: ReaderQuestion, kind: type[R], reader: SigningKey | None
+    ) -> R:
+        return await super().ask(failover.replica, AskStandIn(failover.custodian, request), kind, reader)
 
     async def _ask_custodian(
         self, address: VaultAddress, request: Question, kind: type[R], reader: SigningKey | None
@@ -119,3 +129,18 @@ class FailoverLinks(VaultConnectionPool):
         if isinstance(answer, P2PLedgerError):
             raise answer
         return answer
+
+
+async def _patiently(ask: Callable[[ReaderQuestion, Any], Awaitable[Any]], request: ReaderQuestion, kind: type[R]) -> R:
+    """Send a reader's request. If it is for a list, allow the time that the same vault needs for a long chart."""
+    listing = request.question if isinstance(request, ListCosigned) else request
+    send: Callable[[], Awaitable[R]] = partial(ask, request, kind)
+    if not isinstance(listing, ListChanged):
+        return await send()
+    progress = AskListProgress(listing.question.pid)
+
+    async def needs_time() -> bool:
+        reply: ListProgressReply = await ask(progress, ListProgressReply)
+        return reply.needs_time
+
+    return await wait_while_busy(send, needs_time)

@@ -26,7 +26,7 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
-from p2pledger.gateway.time_limits import allow_time_for, wait_while_alive
+from p2pledger.gateway.time_limits import ExtraTimeLock, allow_time_for
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.http.errors import RequestError
@@ -43,7 +43,7 @@ from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.custodian_wire import AllowedRecord, DoubtsReply
-from p2pledger.vault.search_wire import AskOwnKeys, FetchWithKeys, OwnKeysReply
+from p2pledger.vault.search_wire import FetchWithKeys
 
 _SESSIONS_MAX = 1_024
 _LISTED_MAX = 400_000
@@ -120,7 +120,7 @@ class _Session:
     """The identities that the chain has merged with this one."""
     doubts: DoubtsReply | None = None
     """What the list lacks in doubt or because of a merge. None if the custodian has yet to be asked."""
-    lock: trio.Lock = field(default_factory=trio.Lock)
+    lock: ExtraTimeLock = field(default_factory=ExtraTimeLock)
     checks_begun: int = 0
     last_check: int = 0
     """The number of the last check that has succeeded."""
@@ -145,7 +145,7 @@ class VaultSessions:
         name, pid = patient
         session = self._sessions.setdefault(_key(requester, custodian, pid), _Session(custodian, name))
         arrived = session.checks_begun
-        async with session.lock:
+        async with session.lock.held():
             if session.last_check <= arrived or not session.records:
                 session.checks_begun += 1
                 held = len(session.records)
@@ -174,7 +174,7 @@ class VaultSessions:
         session = self._sessions.get(_key(requester, custodian, pid)) or _Session(custodian, "")
         if session.doubts is not None:
             return session.doubts
-        async with session.lock:
+        async with session.lock.held():
             session.doubts = (
                 session.doubts or await custodian.doubts(requester.keys, pid, requester.purpose) or DoubtsReply()
             )
@@ -407,21 +407,12 @@ async def listing_of(requester: Requester, custodian: CustodianClient, pid: byte
     """
     if requester.is_waiting:
         raise RequestError(NO_LEDGER)
-    ask = partial(custodian.changed, requester.keys, pid, requester.purpose, stamp, requester.colleague)
     try:
-        return await wait_while_alive(ask, partial(_is_alive, custodian))
+        return await custodian.changed(requester.keys, pid, requester.purpose, stamp, requester.colleague)
     except Rejected as error:
         if requester.colleague is not None and error.code is Code.E_FORMAT:
             raise CannotCosign from error
         raise
-
-
-async def _is_alive(custodian: CustodianClient) -> bool:
-    """Return whether our own vault service answers a trivial request. Any other refuses it."""
-    with suppress(P2PLedgerError):
-        await custodian.links.ask(custodian.address, AskOwnKeys(), OwnKeysReply)
-        return True
-    return False
 
 
 def version_id(ref: RecordRef) -> str:

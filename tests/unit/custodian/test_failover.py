@@ -14,6 +14,8 @@ import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
+from p2pledger.custodian.service import list_progress
+from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.failover import FailoverReplica
 from p2pledger.custodian.service.related_classes import RelatedClasses
@@ -31,6 +33,7 @@ from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.custodian_wire import ChangedReply, FindSharedIds, ListAllowed, ListChanged
 from p2pledger.vault.objects import MemoryStore
+from p2pledger.vault.search_wire import AskListProgress, ListProgressReply
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Question
 from p2pledger.wallet.keyring import Custodian, Patient
@@ -203,3 +206,23 @@ async def test_a_stand_in_gets_keys_of_manifests_alone_and_again_when_it_needs_t
     (tmp_path / "stand-in.db").unlink()
     await outage.brief()
     assert (await outage.listed(), outage.tables.get("cards", id16("somebody"))) == (ALLERGIES - 1, b"a row")
+
+
+async def test_a_replica_asks_for_time_only_while_it_lists(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
+    parts, during = ChartLists._parts, []
+
+    async def needs_time() -> bool:
+        question = AskStandIn(id16("Berg"), AskListProgress(PID))
+        return (
+            await outage.client.links.ask(outage.address, question, ListProgressReply, PHYSICIAN.signing)
+        ).needs_time
+
+    async def ask_midway(*given):
+        during.append(await needs_time())
+        return await parts(*given)
+
+    monkeypatch.setattr(list_progress, "_RECORDS_PER_S", 0.01)
+    monkeypatch.setattr(ChartLists, "_parts", ask_midway)
+    await outage.brief()
+    await outage.client.changed(PHYSICIAN, PID, "TREAT", b"")
+    assert during == [True] and not await needs_time()
