@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from itertools import chain
 from typing import TypeAlias, TypeVar
 
@@ -76,7 +77,8 @@ class ExtraTimeLock:
 
     def __init__(self) -> None:
         self._lock, self._extra_s = trio.Lock(), 0.0
-        self._waiting = list[tuple[_Extend, ...]]()
+        self._users = list[tuple[_Extend, ...]]()
+        """The limits of the holder and of each waiter. The searches of one request share one, which must grow once."""
 
     def locked(self) -> bool:
         return self._lock.locked()
@@ -84,22 +86,23 @@ class ExtraTimeLock:
     @asynccontextmanager
     async def held(self) -> AsyncIterator[None]:
         """Hold the lock for the block."""
-        _extend(self._extra_s)
-        self._waiting.append(limits := _limits.get())
+        limits = _limits.get()
+        for extend in {*limits}.difference(*self._users):
+            extend(self._extra_s)
+        self._users.append(limits)
         try:
-            await self._lock.acquire()
+            async with self._lock:
+                try:
+                    with _under(partial(self._share, limits)):
+                        yield
+                finally:
+                    self._extra_s = 0.0
         finally:
-            self._waiting.remove(limits)
-        try:
-            with _under(self._share):
-                yield
-        finally:
-            self._extra_s = 0.0
-            self._lock.release()
+            self._users.remove(limits)
 
-    def _share(self, seconds: float) -> None:
+    def _share(self, holder: tuple[_Extend, ...], seconds: float) -> None:
         self._extra_s += seconds
-        for extend in chain(*self._waiting):
+        for extend in {*chain(*self._users)}.difference(holder):
             extend(seconds)
 
 

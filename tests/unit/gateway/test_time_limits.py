@@ -41,3 +41,20 @@ async def test_requests_that_wait_for_a_long_list_get_its_time_but_later_ones_do
         for given in (0, 20_000), (1, 0), (3, 0), (99, 0):
             nursery.start_soon(request, *given)
     assert limits_s == [30, 30, 30, 10]
+
+
+async def test_parallel_searches_extend_their_request_once(autojump_clock):
+    lock = ExtraTimeLock()
+
+    async def search(arrival_s, records):
+        await trio.sleep(arrival_s)
+        async with lock.held():
+            await trio.sleep(2)
+            allow_time_for(records)
+            await trio.sleep(records / 1_000)
+
+    with time_limit(10) as scope:
+        async with trio.open_nursery() as nursery:
+            for given in (0, 5_000), (1, 0), (3, 0):
+                nursery.start_soon(search, *given)
+    assert scope.deadline == 15
