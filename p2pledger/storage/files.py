@@ -69,9 +69,9 @@ def read_private(path: Path, bytes_max: int) -> bytes:
         raise ConfigError(f"{path} {reason}") from error
     try:
         _check(path, status := os.fstat(descriptor))
-        with os.fdopen(descriptor, "rb", closefd=False) as file:
-            data = file.read(min(status.st_size, bytes_max) + 1)  # `read` allocates as much as it is asked for.
-            if len(data) > status.st_size:
+        data = os.read(descriptor, min(status.st_size, bytes_max) + 1)  # `read` allocates as much as it is asked for.
+        if len(data) != status.st_size:  # A buffered file costs four more system calls, so it reads only the rest.
+            with os.fdopen(descriptor, "rb", closefd=False) as file:
                 data += file.read(bytes_max + 1 - len(data))
     finally:
         os.close(descriptor)

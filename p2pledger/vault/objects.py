@@ -130,6 +130,7 @@ class DirectoryStore:
         While `why_unusable` returns a reason, every call raises StoreError with it, and the opening is put off.
         """
         self._root, self._why_unusable = root, why_unusable
+        self._objects, self._manifests = root / "objects", root / "manifests"
         self._left: dict[Path, frozenset[str]] = {}
         """For each folder that we have written to, the names that had temporary files left over from a crash."""
         self.arrivals = FileLog(root / "arrivals.1", self._manifests)
@@ -140,14 +141,6 @@ class DirectoryStore:
 
     def __repr__(self) -> str:
         return str(self._root)
-
-    @property
-    def _objects(self) -> Path:
-        return self._root / "objects"
-
-    @property
-    def _manifests(self) -> Path:
-        return self._root / "manifests"
 
     def put(self, name: bytes, data: bytes) -> None:
         path = self._path(name)
@@ -282,7 +275,7 @@ class DirectoryStore:
 
     def _path(self, name: bytes) -> Path:
         digits = name.hex()
-        return self._objects / digits[:2] / digits if is_content(name) else self._manifests / digits
+        return self._objects.joinpath(digits[:2], digits) if is_content(name) else self._manifests / digits
 
 
 def _names_in(folder: Path, size: int) -> Iterator[bytes]:
