@@ -3,6 +3,9 @@
 The first hospital's FHIR server is HAPI JPA, which is also measured alone. CPU times are those of the gateways, vault
 services and four nodes, without what they use at rest and without the later close of a lease. A run fails if a request
 is refused or an answer lacks records. The tables then have the figures of the other cases.
+
+A lease closes after five minutes, and that transaction counts for whichever case is running then. The progress lines
+have the count of each single run.
 """
 
 import argparse
@@ -30,7 +33,7 @@ from bench.gateway.measurement import FAILURES, JAVA_COMPILERS, Meter, pid_of, r
 from bench.gateway.openings import open_chart, records_in, require_complete
 from bench.gateway.programs import Program, stop_in_order
 from bench.gateway.weekly_charts import bundle_of
-from bench.procfs import exact_cpu_s, peak_rss_bytes
+from bench.procfs import peak_rss_bytes
 from bench.progress import ProgressDisplay
 from p2pledger.demo.r4_server import BASE
 from p2pledger.primitives.errors import Unavailable
@@ -57,22 +60,13 @@ class Cost(NamedTuple):
     alone_server_ms: float
 
 
-class _OwnMeter(Meter):
-    """Leaves out child processes. The vault service runs `doctor` now and then, which costs as much as ten openings."""
-
-    def ms(self) -> float:
-        return 1000 * exact_cpu_s(self.pids) - self.rest_ms_per_s * time.monotonic()
-
-
 class CaseMeter:
     """Measures the cases in one region. Methods raise Unavailable."""
 
     def __init__(self, region: Region, *, has_hapi: bool) -> None:
         self._region, self._first, self._has_hapi = region, region.hospitals[0], has_hapi
         self._gateways = Meter(pid_of(gateway) for one in region.hospitals for gateway in one.gateways)
-        self._others = _OwnMeter(
-            [*(pid_of(one.vault) for one in region.hospitals), *self._first.cluster.pids().values()]
-        )
+        self._others = Meter([*(pid_of(one.vault) for one in region.hospitals), *self._first.cluster.pids().values()])
         self._servers = Meter(map(pid_of, region.servers), JAVA_COMPILERS)
         self._tokens = {kind: [*map(self._first.token, doctors_of(kind))] for kind in region.gateways}
 

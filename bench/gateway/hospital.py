@@ -236,6 +236,7 @@ async def made(
             f"{ENV_PREFIX}VAULT__LISTEN": f"127.0.0.1:{vault_port}",
             f"{ENV_PREFIX}VAULT__OPS_LISTEN": f"127.0.0.1:{vault_ops}",
             f"{ENV_PREFIX}VAULT__GATEWAYS": f"fhir={account.hex()}",
+            f"{ENV_PREFIX}OPS__DOCTOR_EVERY_S": "0",  # A run takes seconds, which would count for one random opening.
         },
     )
     hospital = Hospital(cluster, folder, member, issuer, provider, upstream, vault, programs)
