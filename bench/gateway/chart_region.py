@@ -56,7 +56,7 @@ async def running_region(
         with ExitStack() as stack:
             show.step("starting and filling the FHIR servers")
             relay, servers = CountingRelay(nursery), await _start_servers(folder, people, hapi, stack)
-            settled_s = trio.current_time() + (SETTLED_S if hapi else 0)  # New records share no lookups.
+            nursery.start_soon(_fill, hapi, people, filled := trio.Event())
             cluster = Cluster.create(folder / "net", MEMBERS, rules=PROTOCOL, params={"timeout_ms": 8_000})
             await stack.enter_context(cluster).start()
             for member, server in zip(cluster.names, servers, strict=False):
@@ -73,7 +73,7 @@ async def running_region(
             await _start(program for one in hospitals for program in one.gateways)
             show.step(f"admitting {len(people)} patients")
             await _admit(hospitals, people)
-            await trio.sleep_until(settled_s)
+            await filled.wait()
             yield region
         nursery.cancel_scope.cancel()
 
@@ -90,9 +90,16 @@ async def _start_servers(
     for server in servers:
         stack.callback(server.kill)
     await _start(servers)
-    if hapi:
-        await store_charts(hapi, (x for chart in ([WARD_LOCATION], *_charts_at(0, stored)) for x in _batches(chart)))
     return servers
+
+
+async def _fill(hapi: Program | None, people: Sequence[Person], filled: trio.Event) -> None:
+    """Store the charts in HAPI. That takes minutes, during which the other programs start and the vault is filled."""
+    if hapi:
+        charts = [WARD_LOCATION], *(one.charts[0] for one in people if one.mode == "overlay")
+        await store_charts(hapi, (batch for chart in charts for batch in _batches(chart)))
+        await trio.sleep(SETTLED_S)  # New records share no lookups.
+    filled.set()
 
 
 def _configure(region: Region) -> None:
