@@ -13,6 +13,7 @@ import trio
 from cachetools import LRUCache
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.deciding_state import NOBODY
 from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.vault.custodian_wire import HandleKind
@@ -57,6 +58,10 @@ class ReplyCache:
         self._replies[key] = trio.current_time(), found
         return found
 
+    def has_fallen_back(self, since_s: float) -> bool:
+        """Return whether a cached reply may have stood in for the service's since this time."""
+        return self._down_until_s > since_s
+
     def last(self, key: Hashable) -> Any:
         """Return a cached reply from the last hour, or None."""
         cached_s, reply = self._replies.get(key, (float("-inf"), None))
@@ -81,6 +86,12 @@ class CachingCustodianClient(CustodianClient):
         """Return the pid of one of our patients if `person` has found it lately, without asking the service."""
         found: tuple[bytes, bytes] | None = self.cache.last(("person", system, value))
         return found[1] if found is not None and found[0] == self.organisation else None
+
+    async def require_answering(self, since_s: float) -> None:
+        """Raise Unavailable or PeerFault if the service is down, or has been taken for down since this time."""
+        await CustodianClient.handles(self, NOBODY, [DUMMY_NAME])
+        if self.cache.has_fallen_back(since_s):
+            raise Unavailable("the vault service has only just come back")
 
     async def enrol_patients(
         self, system: str, entries: Sequence[PatientEntry], wait_s: float

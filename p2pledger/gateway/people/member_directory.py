@@ -167,6 +167,11 @@ class MemberDirectory:
         custodian = self.custodian
         return custodian.cached_pid(self.people, patient) if isinstance(custodian, CachingCustodianClient) else None
 
+    async def require_service(self, since_s: float) -> None:
+        """Raise Unavailable or PeerFault if cached names may have covered up an outage since this time."""
+        if isinstance(self.custodian, CachingCustodianClient):
+            await self.custodian.require_answering(since_s)
+
     async def index(
         self,
         pid: bytes,

@@ -101,12 +101,16 @@ class OverlayReader:
         """Raise a temporary error instead of NOT_FOUND if an outage could be why a record was not found.
 
         The database might know where the reader has met it. This must not depend on whether the record exists.
+        Without the custodian service, some hidden records cannot be judged, so a missing one has to fail as they do.
         """
+        began_s = trio.current_time()
         try:
             yield
         except RequestError as failure:
-            if failure.fault is NOT_FOUND and path[0] in _LOCATED:
-                await self.locator.find(query, "/".join(path[:2]))
+            if failure.fault is NOT_FOUND:
+                await self.authoriser.directory.require_service(began_s)
+                if path[0] in _LOCATED:
+                    await self.locator.find(query, "/".join(path[:2]))
             raise
 
     async def _location(self, query: RecordQuery, item: ExtractedResource) -> Location | None:

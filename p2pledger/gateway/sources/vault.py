@@ -599,6 +599,8 @@ class VaultReader:
 
         Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
         """
+        if requester.is_waiting:  # `listing_of` would refuse too, but only for a patient who exists.
+            raise RequestError(NO_LEDGER)
         found, missing = dict[str, Sequence[T]](), dict[str, str]()
 
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:

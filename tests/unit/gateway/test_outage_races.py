@@ -16,7 +16,7 @@ from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.consents import Consent, Merge, Selection
-from tests.privacy.oracle.queries import Read, Search, Summary
+from tests.privacy.oracle.queries import History, Read, Search, Summary
 from tests.privacy.oracle.readers import Caller, Employee
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
@@ -70,9 +70,20 @@ def test_a_chart_that_was_searched_once_stays_open_without_the_vault_service(lea
     start = replace(_START, settings=replace(_START.settings, leases=leases))
     read, block = replace(_SEARCH, query=Read(_RESULTS[0].name)), Grant(Consent(1, "ann", "block", "dr-weber", ()))
     steps = _SEARCH, Fail("custodian"), Wait(400), _SEARCH, read, block, Wait(1.05), _SEARCH, read
-    *statuses, blocked_read = (one.status for one in play(Case(start, steps)).exchanges)
-    assert statuses == [200, 200, 200, 403]
-    assert blocked_read in (404, 503)  # A refusal by id may need names that are not cached.
+    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 200, 200, 403, 503]
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+@pytest.mark.parametrize("mode", ["overlay", "vault"])
+def test_without_the_vault_service_a_hidden_record_looks_like_a_missing_one(mode, is_cached):
+    unseen = Record("Patient", "bob", "bob"), replace(_RESULTS[1], id="rec003x", chart="bob")
+    charts = *_START.charts, Chart("bob", OURS, "bob")
+    start = State(Settings(mode, "basic-normal"), charts, (*_START.records, *unseen))
+    names = "Observation/rec999x", _RESULTS[1].name, unseen[1].name
+    reads = [replace(_SEARCH, query=how(name)) for how in (Read, History) for name in names]
+    steps = _SEARCH, reads[0 if is_cached else 1], Fail("custodian"), *reads, Fail(None), *reads
+    answers = [(one.status, one.text) for one in play(Case(start, steps)).exchanges[2:]]
+    assert answers == [(503, answers[0][1])] * 6 + [(404, answers[-1][1])] * 6
 
 
 _WITHOUT_COPY = replace(_START, settings=replace(_START.settings, nodes_are_old=True))
@@ -159,4 +170,5 @@ def test_without_a_quorum_a_vault_refuses_an_objector_like_an_unknown_patient():
 def test_an_access_to_a_vault_ends_when_its_readers_new_role_waits_for_a_quorum():
     start, flags = replace(_START, settings=Settings("vault", "basic-normal")), Search("Flag", "ann")
     steps = _SEARCH, Fail("quorum"), Employ("dr-weber", Employee("nurse")), Wait(5), replace(_SEARCH, query=flags)
-    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 503]
+    unknown = replace(_SEARCH, query=Search("Flag", "nobody"))
+    assert [one.status for one in play(Case(start, (*steps, unknown))).exchanges] == [200, 503, 503]
