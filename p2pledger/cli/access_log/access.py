@@ -246,6 +246,7 @@ def unreviewed(connection: Connection, overdue: bool) -> None:
 
     cards, now = connection.members(), now_ms()
     found = connection.ask(connection.signer(), work)
+    connection.trace_shown(one.pid for one in found if now >= one.due_ms or not overdue)
     first = {one.access_id: some[0].access_id for some in openings_of(found) for one in some}
     rows = [
         {

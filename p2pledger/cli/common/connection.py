@@ -8,7 +8,7 @@ neither, it acts as an unregistered client, which may read only public data.
 import functools
 import math
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -318,6 +318,11 @@ class Connection:
         account = self.organisation().account
         trace_read(self.home(), [pid])
         return account, pid
+
+    def trace_shown(self, pids: Iterable[bytes]) -> None:
+        """List for the privacy officers whose entries a command shows, if it has used the organisation's key."""
+        if self.wallet_file is None and self.session.home.is_dir() and (shown := sorted({*pids})):
+            trace_read(self.home(), shown)
 
     def anybody(self) -> "SigningKey":
         """Return a key for reading public data: the wallet's or the organisation's key, or else a throwaway key."""

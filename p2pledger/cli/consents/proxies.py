@@ -152,6 +152,7 @@ def show(connection: Connection, pid: bytes, did: bytes) -> None:
     from p2pledger.client.proxies import proven_proxy
 
     proven = connection.ask(connection.signer(), lambda ledger: proven_proxy(ledger, pid, did))
+    connection.trace_shown([pid])
     found = proven.proxy
     connection.session.show(
         {

@@ -30,12 +30,13 @@ def get(connection: Connection, height: int) -> None:
 
     Use height 0 for the newest block.
     """
-    from p2pledger.cli.governance.tx import receipt_row
+    from p2pledger.cli.governance.tx import patients_in, receipt_row
 
     async def work(ledger: "LedgerClient") -> "BlockReply":
         return await ledger.block(height)
 
     found = connection.ask(connection.anybody(), work)
+    connection.trace_shown(pid for one in found.receipts for pid in patients_in(one))
     header, session = found.header, connection.session
     record: dict[str, Any] = {
         **_row(found),

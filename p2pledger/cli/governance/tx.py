@@ -204,6 +204,11 @@ def receipt_row(executed: "Executed", form: str) -> dict[str, Any]:
     }
 
 
+def patients_in(executed: "Executed") -> list[bytes]:
+    """Return the patients whom a receipt's events name."""
+    return [pid for data in executed.events or () if isinstance(pid := _event(data).get("pid"), bytes)]
+
+
 def make_draft(
     connection: Connection,
     author: "SigningKey",
@@ -325,7 +330,9 @@ def _receipt(connection: Connection, account: bytes, nonce: int, timeout_ms: int
     async def work(_: "LedgerClient") -> "Receipt":
         return await proven_receipt(founding, nodes, asking, AccountKey(account), Nonce(nonce), timeout_ms, epochs)
 
-    return connection.ask(asking, work)
+    receipt = connection.ask(asking, work)
+    connection.trace_shown(patients_in(receipt.executed))
+    return receipt
 
 
 def _not_found(error: Unavailable, account: bytes, nonce: int) -> Exception:

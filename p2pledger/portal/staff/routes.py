@@ -277,6 +277,7 @@ class StaffRoutes:
         await self._require_officer(person, body.account)
         for statement in await self.documents.access_statements(bytes.fromhex(body.pid)):
             if statement.access_id.hex() == body.access:
+                await SearchLog(self.sessions.employer).add(person, "AuditEvent", [bytes.fromhex(body.pid)])
                 return {"salt": statement.salt.hex(), "reason": statement.reason}
         return None
 

@@ -10,6 +10,8 @@ from p2pledger.client.time_display import moment
 from p2pledger.custodian.restore_comparison import RESTORES, Restore
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.custodian.service.staff_searches import StaffSearches
+from p2pledger.health.access.log import decode_line
+from p2pledger.health.queries import log_line
 from p2pledger.node.home.home import Home
 from tests.unit.cli.town import NAMES, run, said
 
@@ -72,6 +74,15 @@ def test_the_privacy_officers_see_what_is_read_with_the_organisations_key(town, 
     run("audit", "log", *town.as_person("patient.wallet"))
     _, found = StaffSearches(tables).page("command line", bytes.fromhex(patient), slice(3))
     assert [(one.name, *one.text.split()[-2:]) for one in found[::-1]] == [("operator", *one) for one in commands]
+
+
+def test_the_privacy_officers_see_a_read_of_the_block_that_has_a_patients_entry(town, papers, patient):
+    home = Home.load(town.home(), {})
+    (tables := open_tables(home, custodian_of(home))).put("created", {b"": b""})
+    line = decode_line(log_line(bytes.fromhex(patient), 1, town.chain.state))
+    run("chain", "block", "get", str(line.height), *town.as_organisation())
+    _, (found,) = StaffSearches(tables).page("command line", bytes.fromhex(patient), slice(1))
+    assert found.text.endswith("chain block get")
 
 
 @pytest.mark.parametrize("form", ["csv", "fhir", "html"])
