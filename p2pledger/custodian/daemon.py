@@ -40,6 +40,7 @@ from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
+from p2pledger.custodian.service.emergency_summaries import FollowLinks
 from p2pledger.custodian.service.failover import FailoverReplica
 from p2pledger.custodian.service.replica_handover import FailoverUpdater
 from p2pledger.custodian.service.request_rules import is_answered_in_outages
@@ -261,7 +262,14 @@ def instance_file(path: Path, instance: str) -> Path:
 class VaultProcess:
     """A vault service process for one home directory."""
 
-    def __init__(self, home: Home, vault: Vault, node: OwnNode, instance: ServiceInstance | None = None) -> None:
+    def __init__(
+        self,
+        home: Home,
+        vault: Vault,
+        node: OwnNode,
+        instance: ServiceInstance | None = None,
+        follow_links: FollowLinks | None = None,
+    ) -> None:
         """Raises ConfigError."""
         self.home, self._instance = home, instance or ServiceInstance.first(home)
         self.members: dict[NodeId, Bytes16] = {}
@@ -296,6 +304,7 @@ class VaultProcess:
         )
         self._records = partial(RecordService, vault, replicas, alarm=self._note)
         self._dispatcher.fetch_for_keys = self._fetch if settings.own_keys else None
+        self._dispatcher.follow_links = follow_links
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._survey = partial(survey, tables, custodian, vault)
@@ -598,6 +607,7 @@ async def serve_vault(
     node: OwnNode,
     instance: ServiceInstance | None = None,
     further: Mapping[str, Serve] | None = None,
+    follow_links: FollowLinks | None = None,
 ) -> None:
     """Run the vault service, and the `further` services that share its process, until SIGTERM or SIGINT.
 
@@ -609,7 +619,7 @@ async def serve_vault(
     async def serve(service: Service) -> None:
         async with node.reached():
             await node.refresh_members()
-            await VaultProcess(home, vault, node, instance).serve(service)
+            await VaultProcess(home, vault, node, instance, follow_links).serve(service)
 
     with exclusive_lock(instance_file(home.layout.vault_lock, instance.name), why):
         await Runner(OpsPort(instance.ops_listen, home.config.ops.allow_remote)).run(serve, further)

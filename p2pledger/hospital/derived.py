@@ -92,7 +92,7 @@ def staff_options(home: Home) -> StaffOptions:
         names=tuple(str(root / file) for file in staff.names),
         portal=portal_url(config),
         proxied=staff.base.startswith("https:") if staff.proxied is None else staff.proxied,
-        gateway=_overlay_base(config),
+        gateway=overlay_base(config),
         member_gateways=tuple(f"{name}={one.gateway}" for name, one in partners.items() if one.gateway),
         font=staff.font and str(root / staff.font),
     )
@@ -108,7 +108,7 @@ def portal_options(home: Home) -> PortalOptions:
     config, portal, own = home.config, home.config.portal, home.card.organisation.hex()
     if not portal.base:
         return PortalOptions(title=home.card.name)
-    book, gateway = home.address_book, _overlay_base(config)
+    book, gateway = home.address_book, overlay_base(config)
     others = [f"{book.named(name).organisation.hex()}={one.portal}" for name, one in _partners(home) if one.portal]
     return PortalOptions(
         listen=portal.listen,
@@ -137,7 +137,7 @@ def gateway_settings(home: Home) -> dict[str, Any]:
         "tokens": {"audience": given["base"]},
         "ledger": {"nodes": _nodes(home), "published": True, "office": _own_vault(home)},
     }
-    if _overlay_base(config):
+    if overlay_base(config):
         implied["portal"] = bool(config.portal.base or config.staff.base)
         if config.partners and "overlay" in given:
             implied["overlay"] = {"welcome": [name for name, _ in _partners(home)]}
@@ -176,7 +176,8 @@ def _merged(defaults: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
     return merged
 
 
-def _overlay_base(config: Config) -> str:
+def overlay_base(config: Config) -> str:
+    """Return the base URL of the gateway in [gateway], or "" unless it stands in front of a FHIR server."""
     return str(config.gateway.get("base", "")) if config.gateway.get("mode", "overlay") == "overlay" else ""
 
 

@@ -26,8 +26,8 @@ Ours is among them if it serves our vault. Gateways of release 0.3.0 answer with
 ENROL_TARGET = "$enrol?"
 """Followed by a percent-encoded `SYSTEM|VALUE` or value, it enrols the upstream server's patients who have that number.
 
-A pid stands for all of her numbers. The reply says nothing about anybody. Gateways of release 0.4.0 answer with
-status 400.
+It also follows their merge links. A pid stands for all of her numbers. The reply says nothing about anybody. Gateways
+of release 0.4.0 answer with status 400.
 """
 VERIFIED_CALLER = "p2pledger.caller"
 """The key under which the ASGI scope holds a caller who authenticated with a signature instead of a token."""

@@ -11,7 +11,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -102,6 +102,7 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
     from p2pledger.judge.state_copy import FOLDER
 
     summaries, home, reader = _summary_store_in_outages(connection), connection.home(), connection.persona()
+    _follow_links(connection, pid)
     known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables_of(connection))
     if not known.check_opening(pid, reader, now_ms()):
         say("warning: this machine has no copy of the patient's consents, so they have not been checked")
@@ -159,6 +160,20 @@ def status(connection: Connection) -> None:
         f"{counted(summaries.count(), 'patient has', 'patients have')} a summary here; "
         f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
     )
+
+
+def _follow_links(connection: Connection, pid: bytes) -> None:
+    """Look for merges, so that a duplicate's ban holds. A failure is only reported: the note needs no service."""
+    import trio
+
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.hospital.merge_links import follow_links
+
+    try:
+        if connection.home().config.gateway:
+            trio.run(follow_links, connection.home(), connection.organisation().account, pid, now_ms())
+    except (Unavailable, ConfigError) as error:
+        say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {error}")
 
 
 def _summary_store(connection: Connection) -> "EmergencyStore":

@@ -68,7 +68,11 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     from p2pledger.cli.services.hospital import further_services
     from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
     from p2pledger.custodian.node_client import OwnNode
+    from p2pledger.hospital.merge_links import follow_links
     from p2pledger.service.runner import prepare_process
+
+    async def follow(pid: bytes) -> None:
+        await follow_links(home, node.account, pid, node.now_ms())
 
     home, wallet = connection.home(), connection.organisation()
     prepare_process(home.config.node.log_level, home.config.node.log_format)
@@ -77,7 +81,7 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     further = {} if instance else further_services(connection, node, ours)
     gc.freeze()  # Listing a long chart makes many objects without cycles, and each collection would scan all modules.
     gc.set_threshold(10_000)
-    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen), further)
+    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen), further, follow)
 
 
 def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":

@@ -25,7 +25,7 @@ from p2pledger.custodian.service.consent_explanations import ConsentExplainer
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.emergency_summaries import FollowLinks, Summaries
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
@@ -221,6 +221,8 @@ class CustodianDispatcher:
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))
         self.fetch_for_keys: Callable[[Caller, FetchRecords], Awaitable[RecordsReply]] | None = None
         """With `vault.own_keys`: the handler that checks and logs a fetch, before the records' keys are added."""
+        self.follow_links: FollowLinks | None = None
+        """Called before a partner gets an emergency note. Our own gateways and consoles see to that themselves."""
         self._details, self._vault = AccessDetails(tables), vault
         self._console = console_key(custodian).public
         self._for_judges = JudgeRequests(ledger, wallet, self.patients, self._proposals)
@@ -410,7 +412,8 @@ class CustodianDispatcher:
                 await self.summaries.keep(request)
                 return Done()
             case ReadEmergencyNote():
-                return await self.summaries.note(request.access_id, caller.key)
+                follow = None if caller.gateway in self._own else self.follow_links
+                return await self.summaries.note(request.access_id, caller.key, follow)
         assert_never(request)
 
     async def _handle_portal(self, request: PortalRequest | EffectsRequest) -> Answer:

@@ -4,21 +4,23 @@ If the chain has a quorum, it decides as for any break-the-glass access. Otherwi
 which is made durable before the summary is decrypted, and is submitted once the chain resumes.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
-from typing import assert_never
+from typing import TypeAlias, assert_never
 
 import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
-from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.records.emergency import PreparedOpening, read_capsule
 from p2pledger.service.jobs import repeat
@@ -35,6 +37,9 @@ from p2pledger.wallet.keyring import OrganisationWallet
 
 ANCHOR_EVERY_S = 30.0
 _log = structlog.get_logger()
+
+FollowLinks: TypeAlias = Callable[[bytes], Awaitable[None]]
+"""Has a gateway report the merges of a pid that only the FHIR server knows. Raises Unavailable."""
 
 
 @dataclass(frozen=True)
@@ -97,9 +102,9 @@ class Summaries:
         except (InvalidInput, ProofError) as error:
             raise Rejected(Code.E_FORMAT, str(error)) from error
 
-    async def note(self, access_id: Bytes16, reader: AccountKey) -> EmergencyNote:
+    async def note(self, access_id: Bytes16, reader: AccountKey, follow: FollowLinks | None = None) -> EmergencyNote:
         """Return the emergency summary that an access opens, if there is one. Raises Rejected."""
-        pid = await self._patient_of(access_id, reader)
+        pid = await self._patient_of(access_id, reader, follow)
 
         def read() -> EmergencyNote:
             made_ms = self.store.made_ms(pid)
@@ -107,12 +112,20 @@ class Summaries:
 
         return await trio.to_thread.run_sync(read)
 
-    async def _patient_of(self, access_id: Bytes16, reader: AccountKey) -> bytes:
+    async def _patient_of(self, access_id: Bytes16, reader: AccountKey, follow: FollowLinks | None = None) -> bytes:
+        """Return whose summary an access opens. Raise Rejected if the chain or one of her duplicates forbids it."""
         found = await self.readers.access(ShowAccess(access_id, reader))
         if found.request is None:
             raise Rejected(Code.E_NOT_FOUND, "the chain has no such access yet")
         if found.code != Code.OK or found.request.purpose != "BTG":
             raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
+        if follow is not None:
+            try:
+                await follow(found.request.pid)
+            except Unavailable as error:  # An emergency must open while the gateway or the FHIR server is down.
+                _log.warning("links_not_followed", reason=str(error))
+        judge = await ReaderJudge.of(self.ledger(), Cards(self.staff.tables, self.ledger), found.request.pid, reader)
+        judge.require_no_ban(found.request)
         return found.request.pid
 
     async def anchor_always(self) -> None:

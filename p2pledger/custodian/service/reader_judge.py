@@ -40,7 +40,7 @@ from p2pledger.judge.chain_judge import CopiedChain
 from p2pledger.judge.merged_charts import is_closed_by_merge
 from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.readers import Applicant, reader_with_key
-from p2pledger.primitives.errors import Code, Unavailable
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
 from p2pledger.wallet.consents import ConsentCard
@@ -128,6 +128,11 @@ class ReaderJudge:
         """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
         reader, patient = self.who.reader, self.patient
         return reader is not None and is_closed_by_merge(ReachQuery(patient.rule, reader, purpose, patient.setting))
+
+    def require_no_ban(self, emergency: AccessRequest) -> None:
+        """Raise Rejected(E_BTG_FORBIDDEN) if a duplicate forbids an emergency access that the chain has allowed."""
+        if self.held.merged and self.patient.by_consents(emergency, self.who).code:
+            raise Rejected(Code.E_BTG_FORBIDDEN, "the patient has not allowed you emergency access")
 
     def is_restricted_here(self, request: AccessRequest) -> bool:
         """Return whether the chain's consents allow a request that the hospital denies."""

@@ -90,17 +90,22 @@ class PortalAccess:
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
         if signed.read.target.startswith(ENROL_TARGET):
-            number = TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET)))
-            if number.pid is not None:
-                await self.directory.patient(number.pid)
-            elif self.directory.enrolment is not None:
-                await self.directory.enrolment.enrol_by_number(number.system, number.value)
+            await self._enrol(TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET))))
             return encode(PortalAnswer(204, b""))
         if signed.read.target == SOURCES_TARGET:
             return encode(PortalAnswer(200, encode(tuple(self.merged))))
         if signed.read.target == READER_TARGET:
             return encode(await self._unlimited_reader(self._caller(signed.read, None)))
         return encode(await self._get(request.scope, signed.read, self._caller(signed.read, None)))
+
+    async def _enrol(self, number: TypedNumber) -> None:
+        """Enrol the upstream server's patients who have this number, and follow their merge links."""
+        if self.directory.enrolment is None:
+            return
+        if number.pid is None:
+            await self.directory.enrolment.enrol_by_number(number.system, number.value)
+        elif (patient := await self.directory.patient(number.pid)) is not None:
+            await self.directory.merged(patient)
 
     async def _unlimited_reader(self, caller: Bearer) -> PortalAnswer:
         """Return the caller's account key, or status 204 unless only the chain can hide records from the caller."""

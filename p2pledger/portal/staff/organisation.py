@@ -4,7 +4,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import quote
 
 import trio
 
@@ -19,10 +18,11 @@ from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import Role
-from p2pledger.http.portal_wire import ENROL_TARGET, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.http.portal_wire import PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.judge.chain_judge import CURRENT_S
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
+from p2pledger.portal.gateway_enrolment import SIGNED_FOR_MS, GatewayEnrolment
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
@@ -30,11 +30,8 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
 
-_SIGNED_FOR_MS = 5 * 60_000
 _FURTHER_S, _UNKNOWN_S = 3.0, 20.0
 """How long the FHIR server may take to add to the patients who have a number, and to find the first."""
-_NOBODY = PortalStaff("", "HOPERAT", None, None)
-"""Enrolling shows nothing, so it is done in nobody's name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +102,7 @@ class Employer:
             return found
         try:
             with trio.fail_after(_FURTHER_S if found else _UNKNOWN_S), suppress(UnknownRequest):
-                target = ENROL_TARGET + quote(str(number), safe="")
-                await self.gateway.send(self.signed(PortalRead(*self.read_fields(target, _NOBODY))))
+                await self._enrolment(self.gateway).enrol(str(number), self.ledger().time.now_ms())
         except (Outage, trio.TooSlowError) as error:
             if not found:
                 raise Outage(
@@ -114,9 +110,22 @@ class Employer:
                 ) from error
         return await trio.to_thread.run_sync(self.directory.find, number)
 
+    async def follow_links(self, pid: bytes) -> None:
+        """Have the gateway look for a patient's merges, so that a duplicate's ban on emergency access holds.
+
+        A failure is ignored, because an emergency must open while the gateway or the FHIR server is down.
+        """
+        if self.gateway is not None:
+            with suppress(Outage):
+                await self._enrolment(self.gateway).follow_links(pid, self.ledger().time.now_ms())
+
+    def _enrolment(self, gateway: PortalGateway) -> GatewayEnrolment:
+        wallet = self.wallet()
+        return GatewayEnrolment(gateway, self.ledger().founding.chain, wallet.organisation, wallet.account)
+
     def read_fields(self, target: str, staff: PortalStaff) -> tuple[Bytes16, str, int, PortalStaff]:
         """Return the fields of a `PortalRead` at our own gateway."""
-        return Bytes16(self.wallet().organisation), target, self.ledger().time.now_ms() + _SIGNED_FOR_MS, staff
+        return Bytes16(self.wallet().organisation), target, self.ledger().time.now_ms() + SIGNED_FOR_MS, staff
 
     def signed(self, read: PortalRead) -> SignedPortalRead:
         """Sign a read as the organisation."""

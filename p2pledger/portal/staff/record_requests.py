@@ -32,6 +32,9 @@ from p2pledger.custodian.client import RequestableRecords
 from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import RecordRef
@@ -133,6 +136,8 @@ class RecordRequests:
         role = await self.employer.role_limits(person.subject, device.role)
         form = replace(form, windows=windows_within(role, form.windows))
         patient = await self.employer.patient(form.patient)
+        if form.purpose == "BTG" and form.only != () and patient.organisation == self.employer.wallet().organisation:
+            await self.employer.follow_links(patient.did)
         confirmation = await self.confirmation_for(person, form, patient.did)
         signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation, self.refusals)
         # An older vault may hang up when it is asked for what it does not know, so each try needs a new session.
@@ -305,15 +310,28 @@ class _RequestInProgress:
         One that cannot be read is sent without content, because that must neither cost the chart nor go unnoticed.
         """
         theirs = partial(self._ask_with_retry, ReadEmergencyNote(Bytes16(ticket.access_id)), EmergencyNote)
-        for read in (theirs, partial(self.requests.notes.read, self.patient.did)):
+        for read in (theirs, partial(self._own_note, ticket)):
             try:
                 note = await read()
             except P2PLedgerError as error:
-                if not (isinstance(error, Rejected) and error.code is Code.E_FORMAT):  # Release 0.3.0 sends none.
+                code = error.code if isinstance(error, Rejected) else None
+                if code is Code.E_BTG_FORBIDDEN:
+                    return
+                if code is not Code.E_FORMAT:  # Release 0.3.0 sends none.
                     await self.browser.send("note", b"", 0)
             else:
                 if note.content:
                     await self.browser.send("note", note.content, note.made_ms)
+
+    async def _own_note(self, ticket: Ticket) -> EmergencyNote:
+        """Return our own note. Check for a ban here, since the vault service may have failed or be old."""
+        employer, notes, pid = self.employer, self.requests.notes, self.patient.did
+        if self.patient.organisation == employer.wallet().organisation and await notes.has(pid):
+            cards = Cards(employer.tables, employer.ledger)
+            judge = await ReaderJudge.of(employer.ledger(), cards, pid, self.form.account)
+            if judge.held.merged:
+                judge.require_no_ban(await ReaderDirectory(employer.ledger).request(ticket.access_id))
+        return await notes.read(pid)
 
     async def _send_reason(self, message: KeepSlip) -> None:
         """Send the emergency's reason to the custodian, for its patient and privacy officer.
