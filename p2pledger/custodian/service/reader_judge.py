@@ -105,7 +105,11 @@ class ReaderJudge:
 
     async def _decide_at_node(self, requests: tuple[AccessRequest, ...]) -> list[Decision]:
         reply = await self.ledger.ask_unverified(Foresee(0, self.who.account, requests), ForeseeReply)
-        codes = [Code.OK if one.code == Code.E_COSIGNERS else Code(one.code) for one in reply.decisions]
+        # The node stops at an emergency's missing cosigner, before it comes to the ban of a merged duplicate.
+        codes = [
+            self.patient.by_consents(request, self.who).code if one.code == Code.E_COSIGNERS else Code(one.code)
+            for request, one in zip(requests, reply.decisions, strict=True)
+        ]
         if Code.E_STALE in codes:
             raise Unavailable("our node may be behind the chain, so it cannot say what a reader may see")
         if self.who.colleague is not None:  # `Foresee` takes no cosigner, and only policies can tell that there is one.
