@@ -597,9 +597,9 @@ class VaultReader:
     ) -> tuple[list[T], dict[str, str]]:
         """Join the lists that `ask` gets for the patient's pid at each custodian, and say why any gave none.
 
-        Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
+        A custodian is asked even if it does not know the patient, or its failure would reveal that it does.
         """
-        if requester.is_waiting:  # `listing_of` would refuse too, but only for a patient who exists.
+        if requester.is_waiting:  # `listing_of` would refuse too, but in several tasks at once.
             raise RequestError(NO_LEDGER)
         found, missing = dict[str, Sequence[T]](), dict[str, str]()
 
@@ -610,12 +610,9 @@ class VaultReader:
                         await vault.links.ask_source(query, patient)
                     if pid is not None:
                         found[vault.name] = await ask(vault, pid)
-                    elif requester.colleague is not None:
+                    else:
                         with suppress(Rejected):
                             await listing_of(requester, vault.custodian, _NO_PID, b"")
-                    elif vault.is_foreign:
-                        with suppress(Rejected):
-                            await vault.custodian.allowed(requester.keys, _NO_PID, requester.purpose)
             except CannotCosign:
                 missing[vault.name] = _TOO_OLD
             except (Unavailable, PeerFault, trio.TooSlowError):

@@ -160,11 +160,12 @@ def test_a_duplicates_restriction_binds_only_its_own_reader_at_a_gateway_without
     assert [one.status for one in play(Case(_WITH_TWIN, (*asks, *steps, *asks))).exchanges[-2:]] == [200, 403]
 
 
-def test_without_a_quorum_a_vault_refuses_an_objector_like_an_unknown_patient():
+@pytest.mark.parametrize(("outage", "status"), [("quorum", 403), ("all nodes", 503)])
+def test_in_an_outage_a_vault_refuses_an_objector_like_an_unknown_patient(outage, status):
     start = replace(_START, settings=Settings("vault", "basic-normal"))
     unknown = replace(_SEARCH, query=Search("Observation", "nobody"))
-    steps = _SEARCH, Grant(Consent(1, "ann", "objection")), Fail("quorum"), Wait(2), _SEARCH, unknown
-    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, 403, 403]
+    steps = _SEARCH, Grant(Consent(1, "ann", "objection")), Fail(outage), Wait(2), _SEARCH, unknown
+    assert [one.status for one in play(Case(start, steps)).exchanges] == [200, status, status]
 
 
 def test_an_access_to_a_vault_ends_when_its_readers_new_role_waits_for_a_quorum():
