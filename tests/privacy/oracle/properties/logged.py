@@ -141,7 +141,8 @@ def _until_decided(judge: Judge, exchange: Exchange) -> list[State]:
     """Return the states in which the chain may have decided on an answer from an outage."""
     later, state = judge.transcript.until_recovery(exchange), exchange.state
     is_over_quota = exchange.ask.caller.subject in state.over_quota and exchange.ask.caller.purpose != "BTG"
-    may_lack_copy = state.settings.nodes_are_old or state.has_slept or "gateway's nodes" in state.outages
+    may_miss_blocks = state.has_slept or not state.outages.isdisjoint({"node", "gateway's nodes"})
+    may_lack_copy = state.settings.nodes_are_old or may_miss_blocks
     if later and is_over_quota and may_lack_copy:  # Only a copy tells of the quota. The chain waits for a new window.
         later = judge.transcript.states_between(exchange.end_s, float("inf"))
     elif later and state.settings.gateways > 1:
