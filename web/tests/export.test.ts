@@ -122,17 +122,24 @@ test('a gateway gives every page and the attached files, and a file that it keep
     'Patient/p/$everything': found([letter('Binary/1'), letter('https://elsewhere.example/Binary/3')], 'page=2'),
     'Patient/p/$everything?page=2': found([letter('Binary/1'), letter('Binary/2')]),
     'Patient/p/$everything?_count=200&_type=Consent': found([{ resourceType: 'Consent', id: 'dnr' }]),
-    'Binary/1': { resourceType: 'Binary', id: '1' },
+    'Binary/1': { resourceType: 'Binary', id: '1', data: 'AAAA' },
     'Binary/2': 413,
   }
   const keys = ['DocumentReference/1', 'DocumentReference/3', 'DocumentReference/2', 'Consent/dnr', 'Binary/1']
   expect(await collected(answers)).toEqual({ keys, gaps: ['files'] })
+  const withoutData = { ...answers, 'Binary/2': { resourceType: 'Binary', id: '2' } }
+  expect(await collected(withoutData)).toEqual({ keys, gaps: ['files'] })
 })
 
 test('a chart that a gateway gives only in part is never taken for whole', async () => {
   const warning = { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] }
   const first = 'Patient/p/$everything?_count=200'
-  expect(await collected({ [first]: found([warning]) })).toEqual({ keys: [], gaps: ['partial'] })
+  const cut = await collected({
+    [first]: found([warning], 'page=2'),
+    'Patient/p/$everything?page=2': found([{ resourceType: 'Task', id: 'new' }]),
+    AllergyIntolerance: found([{ resourceType: 'AllergyIntolerance', id: 'old' }]),
+  })
+  expect(cut).toEqual({ keys: ['Task/new', 'Patient/p', 'AllergyIntolerance/old'], gaps: ['partial'] })
   expect(await collected({ [`${first}&_type=Consent`]: 400 })).toEqual({ keys: [], gaps: ['partial'] })
   const tooLong = await collected({ 'Patient/p/$everything': 400, Goal: found([{ resourceType: 'Goal', id: 'g' }]) })
   expect(tooLong).toEqual({ keys: ['Patient/p', 'Goal/g'], gaps: ['partial'] })

@@ -1,6 +1,6 @@
 /** Read a patient's whole chart from a hospital's FHIR server, with the files that its documents point to. */
 
-import { type Answer, type Get, GatewaySource, nextOf, resourcesOf } from '../../clinical/gateway'
+import { type Answer, type Get, GatewaySource, isWarning, nextOf, resourcesOf } from '../../clinical/gateway'
 import { OLDER_COUNT, SECTIONS } from '../../clinical/sections'
 import { type SourceRecord, isExternal, serverOf } from '../../clinical/source'
 import { type Bytes, utf8 } from '../../core/bytes'
@@ -20,7 +20,6 @@ export interface Collector {
 interface Resource {
   resourceType: string
   id?: string
-  issue?: { severity: string }[]
   link?: { type: string }[]
 }
 
@@ -38,20 +37,19 @@ const recordOf = (resource: Resource, server: string | undefined): SourceRecord 
   server,
 })
 
-/** Read the pages of `$everything`. Return false if the gateway refuses one, as it does for a very long chart. */
+/** Read the pages of `$everything`. Return false if the gateway refuses one, or warns that records are missing. */
 async function readEverything(get: Get, target: string, server: string | undefined, collector: Collector) {
   const [path, first] = target.split('?')
+  let isWhole = true
   for (let query = first; query;) {
     const { status, body } = await get(`${path}?${query}`)
     if (status !== 200) return false
     const resources = resourcesOf(body) as Resource[]
-    const isOutcome = (one: Resource) => one.resourceType === 'OperationOutcome'
-    const issues = resources.filter(isOutcome).flatMap((one) => one.issue ?? [])
-    if (issues.some((one) => one.severity !== 'information')) collector.lacks('partial')
-    collector.add(resources.filter((one) => !isOutcome(one)).map((one) => recordOf(one, server)))
+    if (resources.some(isWarning)) isWhole = false
+    collector.add(resources.filter((one) => one.resourceType !== 'OperationOutcome').map((one) => recordOf(one, server)))
     query = nextOf(body)
   }
-  return true
+  return isWhole
 }
 
 /** Read the types that the summary knows. Their searches divide a chart that is too long for one. */
@@ -97,15 +95,16 @@ export async function collectWith(get: Get, collector: Collector): Promise<void>
     add: (records) => collector.add(records.filter((one) => !known.has(one.key) && known.set(one.key, one))),
   }
   const everything = `Patient/${patient.id}/$everything?_count=${PAGE}`
-  if (!(await readEverything(get, everything, server, once))) {
-    collector.lacks('partial')
-    await readSections(get, once)
-  } else if (!(await readEverything(get, `${everything}&_type=Consent`, server, once))) {
-    collector.lacks('partial') // Advance directives come only by name, and not from a gateway of release 0.3.0.
-  }
+  const isWhole = await readEverything(get, everything, server, once)
+  // Advance directives come only by name, and not from a gateway of release 0.3.0.
+  const hasDirectives = await readEverything(get, `${everything}&_type=Consent`, server, once)
+  if (!isWhole || !hasDirectives) collector.lacks('partial')
+  // A carer's search of a long chart is cut after the newest records, which would leave out an old allergy.
+  if (!isWhole) await readSections(get, once)
   for (const name of new Set(binariesOf([...known.values()]))) {
     const file = known.has(name) ? null : await get(name)
-    if (file?.status === 200) once.add([recordOf(file.body as Resource, server)])
+    // A carer gets a file that is too large as a Binary without its data.
+    if (file?.body?.data) once.add([recordOf(file.body as Resource, server)])
     else if (file) collector.lacks('files')
   }
 }
