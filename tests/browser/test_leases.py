@@ -34,7 +34,8 @@ def test_a_patient_proves_which_records_were_shown(visit: Visit, tmp_path: Path)
         patient.renews_until("all that was allowed may have been shown")
         city.stop("gateway")  # A gateway that stops closes its leases.
         patient.renews_until("Was shown 2 records.")
-        patient.sees("Kinds of records: findings and personal details")  # A lease reports types, and no categories.
+        # A lease reports types, and no categories.
+        patient.sees("Kinds of records: findings (such as test results) and personal details")
         toggle = patient.page.get_by_text("Which records?")
         toggle.click()
         patient.can_use("nothing is missing or changed")
