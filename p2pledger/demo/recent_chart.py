@@ -54,7 +54,7 @@ Please repeat both tests in three days. He should avoid ibuprofen and similar dr
 _DISCHARGE_LETTER = """Dear colleague,
 
 We treated Mr Bins for a pneumonia of the right lower lobe. After the first dose of amoxicillin he had an \
-anaphylactic reaction, which responded to adrenaline. He must not be given penicillins again.
+anaphylactic reaction, which needed adrenaline and a difficult intubation. He must not be given penicillins again.
 
 He recovered on doxycycline, and went home after a week.
 """
@@ -87,6 +87,7 @@ def ward_bundle(number: str = "2001") -> bytes:
         },
         _condition("233604007", "Pneumonia", "resolved", 205),
         _penicillin_allergy(205),
+        _flag("718447001", "Difficult intubation", 205),
         _medicine("1649988", "Doxycycline 100 mg capsule", "Twice a day for seven days", "completed", 205),
         *_series(_CRP, _WARD_DAYS, (184, 142, 61, 14)),
         *_series(_POTASSIUM, _WARD_DAYS, (4.8, 4.6, 4.7, 4.7)),
@@ -126,6 +127,15 @@ def _condition(code: str, name: str, status: str, days: int) -> Resource:
         "code": _concept(_SNOMED, code, name),
         "clinicalStatus": _concept(f"{_TERMS}/condition-clinical", status),
         "onsetDateTime": _ago(days),
+    }
+
+
+def _flag(code: str, name: str, days: int) -> Resource:
+    return {
+        "resourceType": "Flag",
+        "status": "active",
+        "code": _concept(_SNOMED, code, name),
+        "period": {"start": _ago(days)},
     }
 
 

@@ -94,6 +94,7 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     doctor.page.set_viewport_size({"width": 1280, "height": 800})
     doctor.can_use(f"Records from {A} and {B}.")
     expect(doctor.page.get_by_text("Critical value: Potassium 5.9 mmol/L")).to_be_in_viewport(ratio=1)
+    expect(doctor.page.get_by_role("row").filter(has_text="Difficult intubation").first).to_be_in_viewport(ratio=1)
     for title in ("Allergies", "Alerts, directives and implants", "Medicines", "Problems"):
         expect(doctor.page.get_by_role("region", name=title, exact=True)).to_be_in_viewport(ratio=1)
 
