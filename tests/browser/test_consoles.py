@@ -1,4 +1,8 @@
-"""Practitioner, privacy officer and operator, signed in at oidc-provider. The doctor works at another hospital."""
+"""Practitioner, privacy officer and operator, signed in at oidc-provider. The doctor works at another hospital.
+
+These consoles do not run on the reference hospital, whose identity provider is our own stand-in. They sign in at
+somebody else's, across sites, and are started with the released command-line options.
+"""
 
 import json
 import subprocess

@@ -1,4 +1,7 @@
-"""F-70: the pages follow a change of members."""
+"""F-70: the pages follow a change of members.
+
+The reference hospital's consortium cannot add a node, so this test has its own. It reads no records.
+"""
 
 from pathlib import Path
 
