@@ -1,5 +1,5 @@
 import type { Bundle, FhirResource } from 'fhir/r4'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { Chart } from '../src/clinical/chart.svelte'
 import { entryOf, resourceOf } from '../src/clinical/entries'
 import { type Source, type SourceRecord } from '../src/clinical/source'
@@ -11,6 +11,7 @@ import { type Holding, bundleOf } from '../src/patient/rights/fhir-bundle'
 import { collectFromGateway } from '../src/patient/rights/gateway-records'
 import { completeSummary, summaryOf } from '../src/patient/rights/summary-document'
 import { wrap } from '../src/patient/rights/text-pictures'
+import { postToGateway } from '../src/patient/sources'
 
 const UUID = '0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0'
 
@@ -103,8 +104,8 @@ const letter = (url: string) => ({
   content: [{ attachment: { url } }],
 })
 
-async function collected(answers: Record<string, object | number>) {
-  const [keys, gaps]: [string[], string[]] = [[], []]
+async function collected(answers: Record<string, object | number>, keys: string[] = []) {
+  const gaps: string[] = []
   const all: typeof answers = { Patient: found([{ resourceType: 'Patient', id: 'p' }]), ...answers }
   const ask = async (target: string) => {
     const answer = all[target] ?? all[target.split('?')[0]!] ?? found([])
@@ -144,6 +145,29 @@ test('a chart that a gateway gives only in part is never taken for whole', async
   const tooLong = await collected({ 'Patient/p/$everything': 400, Goal: found([{ resourceType: 'Goal', id: 'g' }]) })
   expect(tooLong).toEqual({ keys: ['Patient/p', 'Goal/g'], gaps: ['partial'] })
   await expect(collected({ Patient: 503 })).rejects.toThrow(Unavailable)
+})
+
+test('the files are fetched even if the search for one section fails', async () => {
+  const keys: string[] = []
+  const answers = {
+    'Patient/p/$everything': 400,
+    DocumentReference: found([letter('Binary/1')]),
+    'Binary/1': { resourceType: 'Binary', id: '1', data: 'AAAA' },
+    Claim: 503,
+  }
+  await expect(collected(answers, keys)).rejects.toThrow(Unavailable)
+  expect(keys).toContain('Binary/1')
+})
+
+test('a read waits while the portal limits its rate, and fails at any other refusal', async () => {
+  const statuses = [429, 429, 200, 503]
+  vi.useFakeTimers().stubGlobal('fetch', async () => new Response('page', { status: statuses.shift() }))
+  onTestFinished(() => void vi.useRealTimers().unstubAllGlobals())
+  const post = () => postToGateway({ serverOf: () => 'https://b.example' } as never, utf8('b'), utf8('read'))
+  const answer = post()
+  await vi.runAllTimersAsync()
+  expect(await answer).toEqual(utf8('page'))
+  await expect(post()).rejects.toThrow(Unavailable)
 })
 
 test('a note is shown as a quotation from the patient, whatever it says', () => {

@@ -16,6 +16,7 @@ import { type Priorities, fetchPriorities } from './priorities'
 
 const SIGNED_FOR_MS = 600_000
 const ANSWER_MS = 100_000
+const THROTTLED_PAUSE_MS = 5_000
 /** A page of scanned letters stops here, so that it arrives on a phone. */
 const PAGE_BYTES = 8 * 2 ** 20
 const ALERT_TYPES = ['Flag', 'Consent', 'Device', 'DeviceUseStatement', 'ServiceRequest', 'DocumentReference', 'Observation']
@@ -90,7 +91,15 @@ export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => vo
 /** Send a signed request to a hospital's gateway, through that hospital's portal. */
 export async function postToGateway(ledger: Patient['ledger'], hospital: Bytes, signed: Bytes, query = ''): Promise<Bytes> {
   const address = new URL(`./gateway${query}`, ledger.serverOf(hex(hospital)))
-  const answer = await fetch(address, { method: 'POST', body: concat(signed), signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
+  const signal = AbortSignal.timeout(ANSWER_MS)
+  async function post(): Promise<ArrayBuffer | null> {
+    const response = await fetch(address, { method: 'POST', body: concat(signed), signal })
+    if (response.status !== 429) return response.ok ? response.arrayBuffer() : null
+    // A download with many files exceeds the portal's reads per minute, and would stop at the same file every time.
+    await new Promise((done) => setTimeout(done, THROTTLED_PAUSE_MS))
+    return post()
+  }
+  const answer = await post().catch(() => null)
   if (!answer) throw new Unavailable('the gateway does not answer')
   return new Uint8Array(answer)
 }

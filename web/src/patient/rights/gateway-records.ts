@@ -1,9 +1,9 @@
 /** Read a patient's whole chart from a hospital's FHIR server, with the files that its documents point to. */
 
-import { type Answer, type Get, GatewaySource, isWarning, nextOf, resourcesOf } from '../../clinical/gateway'
+import { type Answer, type Get, GatewaySource, isWarning, nextOf, recordOf, resourcesOf } from '../../clinical/gateway'
 import { OLDER_COUNT, SECTIONS } from '../../clinical/sections'
 import { type SourceRecord, isExternal, serverOf } from '../../clinical/source'
-import { type Bytes, utf8 } from '../../core/bytes'
+import type { Bytes } from '../../core/bytes'
 import { unpack } from '../../core/codec'
 import { Unavailable } from '../../core/errors'
 import { decodePortalAnswer } from '../../core/wire/rights'
@@ -30,13 +30,6 @@ function exactAnswer(encoded: Bytes): Answer {
   return { status, body: body.length ? parseExact(new TextDecoder().decode(body)) : null } as Answer
 }
 
-const recordOf = (resource: Resource, server: string | undefined): SourceRecord => ({
-  key: `${resource.resourceType}/${resource.id}`,
-  mediaType: 'application/fhir+json',
-  data: utf8(JSON.stringify(resource)),
-  server,
-})
-
 /** Read the pages of `$everything`. Return false if the gateway refuses one, or warns that records are missing. */
 async function readEverything(get: Get, target: string, server: string | undefined, collector: Collector) {
   const [path, first] = target.split('?')
@@ -46,7 +39,9 @@ async function readEverything(get: Get, target: string, server: string | undefin
     if (status !== 200) return false
     const resources = resourcesOf(body) as Resource[]
     if (resources.some(isWarning)) isWhole = false
-    collector.add(resources.filter((one) => one.resourceType !== 'OperationOutcome').map((one) => recordOf(one, server)))
+    collector.add(
+      resources.filter((one) => one.resourceType !== 'OperationOutcome').map((one) => recordOf(one, server)),
+    )
     query = nextOf(body)
   }
   return isWhole
@@ -99,12 +94,15 @@ export async function collectWith(get: Get, collector: Collector): Promise<void>
   // Advance directives come only by name, and not from a gateway of release 0.3.0.
   const hasDirectives = await readEverything(get, `${everything}&_type=Consent`, server, once)
   if (!isWhole || !hasDirectives) collector.lacks('partial')
-  // A carer's search of a long chart is cut after the newest records, which would leave out an old allergy.
-  if (!isWhole) await readSections(get, once)
-  for (const name of new Set(binariesOf([...known.values()]))) {
-    const file = known.has(name) ? null : await get(name)
-    // A carer gets a file that is too large as a Binary without its data.
-    if (file?.body?.data) once.add([recordOf(file.body as Resource, server)])
-    else if (file) collector.lacks('files')
+  try {
+    // A carer's search of a long chart is cut after the newest records, which would leave out an old allergy.
+    if (!isWhole) await readSections(get, once)
+  } finally {
+    for (const name of new Set(binariesOf([...known.values()]))) {
+      const file = known.has(name) ? null : await get(name)
+      // A carer gets a file that is too large as a Binary without its data.
+      if (file?.body?.data) once.add([recordOf(file.body, server)])
+      else if (file) collector.lacks('files')
+    }
   }
 }
