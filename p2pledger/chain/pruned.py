@@ -99,6 +99,9 @@ def check_batches(chain: ChainId, header: Header, batches: Sequence[AnyBatch]) -
         raise InvalidInput(
             f"the transactions of block {header.height} have root {root.hex()}, not {header.transaction_root.hex()}"
         )
+    for pruned in (batch for batch in batches if isinstance(batch, PrunedBatch)):
+        if all(one.operations is not None for one in pruned.transactions):  # The ledger would refuse to store it.
+            raise InvalidInput(f"a batch of block {header.height} comes in pruned form, but nothing of it was pruned")
     return found
 
 

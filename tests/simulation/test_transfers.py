@@ -216,3 +216,19 @@ def test_a_reply_may_not_leave_out_one_blocks_results_or_the_end_of_an_epoch() -
     ):
         with pytest.raises(InvalidInput, match=reason):
             pruned_blocks.check_past(lie, founding.header, EpochConfigs(founding))
+
+
+def test_a_reply_may_not_pass_off_a_whole_batch_as_pruned() -> None:
+    """The receiver would stage it, and its ledger would then refuse it at every start."""
+    world = World(1, parameters=PARAMETERS)
+    lives(world, 6)
+    node, founding = world.nodes[0], world.consortium.founding
+    true = pruned_blocks.build_past_reply(node.ledger, node.engine.executor, Height(1))
+
+    def check_without(gone):
+        blocks = [replace(one, batches=tuple(prunable(x).without(gone) for x in one.batches)) for one in true.blocks]
+        pruned_blocks.check_past(replace(true, blocks=tuple(blocks)), founding.header, EpochConfigs(founding))
+
+    check_without({0})
+    with pytest.raises(InvalidInput, match="nothing of it was pruned"):
+        check_without(set())
