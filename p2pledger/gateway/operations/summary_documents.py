@@ -22,7 +22,7 @@ from p2pledger.gateway.files.content import IN_MEMORY_MAX
 from p2pledger.gateway.operations.summary_sections import SummaryChart, SummaryRecord, SummaryRow, product_reference
 from p2pledger.gateway.search.references import target_of
 from p2pledger.http.errors import RequestError
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class SummaryDocuments:
         return span[0] if span else -math.inf, self._contents[record].clock if record in self._contents else ""
 
     async def _read(self, record: SummaryRecord) -> None:
-        with suppress(InvalidInput, RequestError):  # `quotations` names a document that has no content.
+        with suppress(InvalidInput, RequestError, Unavailable, PeerFault):  # `quotations` names an unread document.
             if record.resource["resourceType"] == "Composition":
                 self._contents[record] = of_fhir(record.resource)
             elif data := await self._file(record, structured_attachments(record.resource)[0]):

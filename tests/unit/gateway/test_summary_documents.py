@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.formats.fhir_xml import to_xml
 from p2pledger.gateway.operations.summary_documents import content_of
+from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import Place, observation
 from tests.unit.gateway.test_summary import ALLERGIES, MEDICATION, RESULTS, listed, sections
 from tests.unit.gateway.two_hospitals import lakeside, person
@@ -73,6 +75,20 @@ async def test_a_document_in_a_vault_is_quoted_or_named_as_not_read(tmp_path: Pa
         assert "Penicillin" in (await place.ask("GET", "Patient/ann/$summary")).text
         narrow = await place.ask("GET", "Patient/ann/$summary", scope="user/Patient.rs user/DocumentReference.rs")
         assert "Penicillin" not in narrow.text and "NOT READ" in sections(narrow.json())[ALLERGIES]["text"]["div"]
+
+
+async def test_a_missing_file_does_not_cost_the_summary_while_the_vault_service_fails(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_: object) -> None:
+        raise Unavailable("the vault service does not answer")
+
+    place.patient("ann", filed("lost", b"")[0])
+    place.consent("ann")
+    assert (await place.get("Patient/ann/$summary")).status_code == 200
+    monkeypatch.setattr(CustodianClient, "handles", fail)
+    answer = await place.get("Patient/ann/$summary")
+    assert answer.status_code == 200 and "NOT READ" in sections(answer.json())[ALLERGIES]["text"]["div"]
 
 
 async def test_the_last_document_of_a_day_is_quoted(place: Place) -> None:
