@@ -147,12 +147,13 @@ test('a chart that a gateway gives only in part is never taken for whole', async
   await expect(collected({ Patient: 503 })).rejects.toThrow(Unavailable)
 })
 
-test('the files are fetched even if the search for one section fails', async () => {
+test('the files are fetched even if the searches for other sections fail', async () => {
   const keys: string[] = []
   const answers = {
     'Patient/p/$everything': 400,
     DocumentReference: found([letter('Binary/1')]),
     'Binary/1': { resourceType: 'Binary', id: '1', data: 'AAAA' },
+    Condition: 503,
     Claim: 503,
   }
   await expect(collected(answers, keys)).rejects.toThrow(Unavailable)

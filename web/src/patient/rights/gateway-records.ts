@@ -50,14 +50,20 @@ async function readEverything(get: Get, target: string, server: string | undefin
 /** Read the types that the summary knows. Their searches divide a chart that is too long for one. */
 async function readSections(get: Get, collector: Collector): Promise<void> {
   const source = new GatewaySource('', get, null, () => 'full')
+  const failures: unknown[] = []
   for (const section of SECTIONS)
-    for (let hasMore = true; hasMore;) {
-      hasMore = false
-      for await (const page of source.load([{ section, count: OLDER_COUNT }])) {
-        collector.add(page.records)
-        hasMore = page.hasMore
+    try {
+      for (let hasMore = true; hasMore;) {
+        hasMore = false
+        for await (const page of source.load([{ section, count: OLDER_COUNT }])) {
+          collector.add(page.records)
+          hasMore = page.hasMore
+        }
       }
+    } catch (error) {
+      failures.push(error) // The later sections may still be readable.
     }
+  if (failures.length) throw failures[0]
 }
 
 function* binariesOf(records: readonly SourceRecord[]): Generator<string> {
