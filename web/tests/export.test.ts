@@ -132,6 +132,21 @@ test('a gateway gives every page and the attached files, and a file that it keep
   expect(await collected(withoutData)).toEqual({ keys, gaps: ['files'] })
 })
 
+test.each([{ letters: [] }, { letters: [letter('Binary/1')] }])(
+  'a file that a search gives without its data is fetched, or reported as missing',
+  async ({ letters }) => {
+    const empty = { resourceType: 'Binary', id: '1' }
+    const whole = { ...empty, data: 'AAAA' }
+    const download = (listed: object, read: object | number) =>
+      collected({ 'Patient/p/$everything': found([...letters, listed]), 'Binary/1': read })
+    const keys = letters.map(() => 'DocumentReference/1')
+    expect(await download(empty, 413)).toEqual({ keys, gaps: ['files'] })
+    expect(await download(empty, empty)).toEqual({ keys, gaps: ['files'] })
+    expect(await download(empty, whole)).toEqual({ keys: [...keys, 'Binary/1'], gaps: [] })
+    expect(await download(whole, 413)).toEqual({ keys: [...keys, 'Binary/1'], gaps: [] })
+  },
+)
+
 test('a chart that a gateway gives only in part is never taken for whole', async () => {
   const warning = { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] }
   const first = 'Patient/p/$everything?_count=200'

@@ -66,13 +66,12 @@ async function readSections(get: Get, collector: Collector): Promise<void> {
   if (failures.length) throw failures[0]
 }
 
-function* binariesOf(records: readonly SourceRecord[]): Generator<string> {
-  for (const record of records)
-    for (const [element, field] of pointersIn(exactResourceOf(record))) {
-      const address = element[field] as string
-      const name = /(?:^|\/)(Binary\/[\w.-]+)(?:\/_history\/.*)?$/.exec(address)?.[1]
-      if (name && !isExternal(address, record)) yield name
-    }
+function* binariesOf(resource: object, record: SourceRecord): Generator<string> {
+  for (const [element, field] of pointersIn(resource)) {
+    const address = element[field] as string
+    const name = /(?:^|\/)(Binary\/[\w.-]+)(?:\/_history\/.*)?$/.exec(address)?.[1]
+    if (name && !isExternal(address, record)) yield name
+  }
 }
 
 /** `ask` returns the gateway's encoded answer to a read or search. Throws Unavailable and ProofError. */
@@ -90,11 +89,19 @@ export async function collectWith(get: Get, collector: Collector): Promise<void>
   if (!patient?.id) throw new Unavailable(`the gateway answered with status ${status}, and without the patient`)
 
   const server = serverOf(body?.entry?.[0]?.fullUrl)
-  const known = new Map<string, SourceRecord>()
-  const once: Collector = {
-    lacks: collector.lacks,
-    add: (records) => collector.add(records.filter((one) => !known.has(one.key) && known.set(one.key, one))),
+  const known = new Set<string>()
+  const files = new Set<string>()
+  function accept(record: SourceRecord): boolean {
+    const resource = exactResourceOf(record)
+    for (const name of binariesOf(resource, record)) files.add(name)
+    // A Binary can come without its data, for example if the file is too large for a carer's request.
+    const lacksData = resource.resourceType === 'Binary' && !resource.data
+    if (lacksData) files.add(record.key)
+    if (lacksData || known.has(record.key)) return false
+    known.add(record.key)
+    return true
   }
+  const once: Collector = { lacks: collector.lacks, add: (records) => collector.add(records.filter(accept)) }
   const everything = `Patient/${patient.id}/$everything?_count=${PAGE}`
   const isWhole = await readEverything(get, everything, server, once)
   // Advance directives come only by name, and not from a gateway of release 0.3.0.
@@ -104,9 +111,8 @@ export async function collectWith(get: Get, collector: Collector): Promise<void>
     // A carer's search of a long chart is cut after the newest records, which would leave out an old allergy.
     if (!isWhole) await readSections(get, once)
   } finally {
-    for (const name of new Set(binariesOf([...known.values()]))) {
+    for (const name of [...files]) {
       const file = known.has(name) ? null : await get(name)
-      // A carer gets a file that is too large as a Binary without its data.
       if (file?.body?.data) once.add([recordOf(file.body, server)])
       else if (file) collector.lacks('files')
     }
