@@ -88,10 +88,13 @@ class CachingCustodianClient(CustodianClient):
         return found[1] if found is not None and found[0] == self.organisation else None
 
     async def require_answering(self, since_s: float) -> None:
-        """Raise Unavailable or PeerFault if the service is down, or has been taken for down since this time."""
-        await CustodianClient.handles(self, NOBODY, [DUMMY_NAME])
+        """Raise Unavailable or PeerFault if the service is down or hangs, or was taken for down since this time."""
         if self.cache.has_fallen_back(since_s):
-            raise Unavailable("the vault service has only just come back")
+            raise Unavailable("the vault service has just failed to answer")
+        with trio.move_on_after(REPLY_TIMEOUT_S) as limit:
+            await CustodianClient.handles(self, NOBODY, [DUMMY_NAME])
+        if limit.cancelled_caught:
+            raise Unavailable("the vault service does not answer in time")
 
     async def enrol_patients(
         self, system: str, entries: Sequence[PatientEntry], wait_s: float

@@ -4,7 +4,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.gateway.people.cached_directory import REPLY_LIFETIME_S, REPLY_TIMEOUT_S, SKIP_SERVICE_S, ReplyCache
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.gateway.people.cached_directory import (
+    REPLY_LIFETIME_S,
+    REPLY_TIMEOUT_S,
+    SKIP_SERVICE_S,
+    CachingCustodianClient,
+    ReplyCache,
+)
 from p2pledger.primitives.errors import Unavailable
 
 
@@ -47,3 +54,13 @@ async def test_a_custodian_service_that_hangs_holds_up_one_request(autojump_cloc
     service.state, began = "hanging", trio.current_time()
     assert [await words.ask("chart", service.say) for _ in range(5)] == [1] * 5
     assert trio.current_time() - began == REPLY_TIMEOUT_S
+
+
+async def test_a_hanging_service_soon_counts_as_down(autojump_clock, monkeypatch):
+    service, client = FakeService(), CachingCustodianClient(None, None, bytes(16))
+    monkeypatch.setattr(CustodianClient, "handles", lambda *_: service.say())
+    await client.require_answering(0)
+    service.state = "hanging"
+    with trio.fail_after(60), pytest.raises(Unavailable):
+        await client.require_answering(0)
+    assert trio.current_time() == REPLY_TIMEOUT_S
