@@ -22,6 +22,7 @@ from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables, bucket_of
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.staff_file import staff_files
+from p2pledger.custodian.service.staff_searches import StaffSearches
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, StoreError
@@ -120,6 +121,7 @@ class Upkeep:
         SpooledStaff(self._tables).store_spooled()
         AccessScopes(self._tables).store_spooled()
         EmergencyReasons(self._tables).store_spooled()
+        StaffSearches(self._tables).store_spooled()
         self.emergency.share_own()
 
     async def _anchor_own(self) -> None:

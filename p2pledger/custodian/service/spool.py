@@ -1,10 +1,13 @@
-"""Keep what a read must log on this machine while the database is down, and store it when the database is back.
+"""Keep what a read must log on this machine while the database is down or locked, and store it later.
 
 An item is deleted only after it was stored, so storing it twice must change nothing. All calls block, and raise
 StoreError.
 """
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextvars import copy_context
+from threading import Thread
 from typing import Literal, get_args
 
 from p2pledger.custodian.emergency.journal import Journal
@@ -13,13 +16,25 @@ from p2pledger.store.errors import DatabaseError
 
 Kind = Literal["access scopes", "emergency reasons", "emergency searches", "staff registrations"]
 Writer = Callable[[bytes], None]
+WAIT_S = 2.0
+"""How long a read waits for the database. The database itself would wait much longer for a lock."""
 
 
 def write_or_spool(tables: Tables, kind: Kind, item: bytes, write: Writer) -> None:
-    """Durably keep an item: by `write`, or else in the spool."""
+    """Durably keep an item: by `write`, or in the spool if that fails or is slow. A slow write may still succeed."""
+    written = Future[None]()
+
+    def attempt() -> None:
+        try:
+            write(item)
+            written.set_result(None)
+        except Exception as error:
+            written.set_exception(error)
+
+    Thread(target=copy_context().run, args=[attempt], daemon=True).start()  # A command must not wait for it to exit.
     try:
-        write(item)
-    except DatabaseError:
+        written.result(WAIT_S)
+    except (DatabaseError, TimeoutError):
         tables.local.queue(kind).append([item])
 
 

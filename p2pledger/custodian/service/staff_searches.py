@@ -20,7 +20,7 @@ _REPEAT_MS = 10 * 60_000
 """For this long, a repeat of somebody's last search is not recorded. The desk's screen repeats it while it waits."""
 _SEARCHES, _LISTS, _LENGTHS = "staff searches", "staff search lists", "staff search list lengths"
 _RECORDED, _RECORDED_MS = "recorded emergency searches", 30 * 86_400_000
-"""The hashes of recent emergency searches, because the spool may deliver one twice, and each person's last hour."""
+"""The hashes of recent searches, because the spool may deliver one twice, and each person's last hour."""
 _HOUR_MS = 3_600_000
 
 
@@ -42,7 +42,7 @@ class StaffSearches:
     tables: Tables
 
     def append_or_spool(self, search: StaffSearch) -> None:
-        """Record a search, on this machine if a shared database is down."""
+        """Record a search, on this machine if the database is down or locked."""
         spool.write_or_spool(self.tables, "emergency searches", encode(search), self._append_encoded)
 
     def count(self, subject: str, text: str, now_ms: int, per_hour: int) -> bool:
@@ -68,22 +68,25 @@ class StaffSearches:
             return total, [_search_at(rows, wanted, at) for at in range(total)[::-1][part]]
 
     def _append_encoded(self, item: bytes) -> None:
-        self.append(decode(StaffSearch, item, ROW_BYTES_MAX))
+        with self.tables.transaction() as rows:
+            if rows.increment(_RECORDED, sha256(item), expires_ms=self.tables.now_ms() + _RECORDED_MS) == 1:
+                _append(rows, decode(StaffSearch, item, ROW_BYTES_MAX))
 
     def append(self, search: StaffSearch) -> None:
         """Record a search, unless it repeats the same person's last one."""
         with self.tables.transaction() as rows:
-            until_ms = self.tables.now_ms() + _RECORDED_MS
-            if search.is_emergency and rows.increment(_RECORDED, sha256(encode(search)), expires_ms=until_ms) > 1:
-                return
-            if _is_repeat(rows, search):
-                return
-            key = encode(_length(rows, _list_name("", b"")))
-            rows.put(_SEARCHES, {key: encode(search)})
-            for name in {_list_name(*one) for one in product(("", _holder(rows, search.subject)), (b"", *search.pids))}:
-                length = _length(rows, name)
-                rows.put(_LISTS, {name + encode(length): key})
-                rows.put(_LENGTHS, {name: encode(length + 1)})
+            _append(rows, search)
+
+
+def _append(rows: Rows, search: StaffSearch) -> None:
+    if _is_repeat(rows, search):
+        return
+    key = encode(_length(rows, _list_name("", b"")))
+    rows.put(_SEARCHES, {key: encode(search)})
+    for name in {_list_name(*one) for one in product(("", _holder(rows, search.subject)), (b"", *search.pids))}:
+        length = _length(rows, name)
+        rows.put(_LISTS, {name + encode(length): key})
+        rows.put(_LENGTHS, {name: encode(length + 1)})
 
 
 def _holder(rows: Rows, subject: str) -> str:

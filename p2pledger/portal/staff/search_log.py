@@ -14,11 +14,9 @@ from p2pledger.custodian.service.staff_searches import StaffSearch, StaffSearche
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.store.errors import StoreUnavailable
 
 _log = structlog.get_logger()
 PAGE = 50
-_SPOOL_EVERY_S = 5.0
 EMERGENCY_SEARCHES_PER_HOUR = 60
 """For one person. Picking a match counts too, so this is enough for 30 casualties, and too few to browse or guess."""
 _COUNTING_S = 2.0
@@ -37,7 +35,7 @@ class SearchLog:
     async def add(self, person: SignedIn, text: str, pids: Sequence[bytes], *, is_emergency: bool = False) -> None:
         """Record a search durably, before its result is shown. If that fails, only an emergency search may continue.
 
-        While a shared database is down, an emergency search goes into this machine's spool.
+        While the database is down or locked, an emergency search goes into this machine's spool.
         """
         now_ms = self.employer.ledger().time.now_ms()
         search = StaffSearch(now_ms, person.subject, person.name, text, is_emergency, tuple(pids))
@@ -70,22 +68,6 @@ class SearchLog:
     def _count(self, subject: str, text: str) -> bool:
         now_ms = self.employer.ledger().time.now_ms()
         return self._searches.count(subject, text, now_ms, EMERGENCY_SEARCHES_PER_HOUR)
-
-    async def store_spooled_always(self) -> None:
-        """Run `store_spooled` periodically, until cancelled. An embedded store may have had a server before."""
-        while True:
-            try:
-                with suppress(StoreUnavailable):  # The keeper of the local copy logs outages.
-                    await trio.to_thread.run_sync(self.store_spooled)
-            except StoreError as error:
-                _log.error("store_failed", error=str(error))
-            if not self.employer.tables.is_shared:
-                return
-            await trio.sleep(_SPOOL_EVERY_S)
-
-    def store_spooled(self) -> None:
-        """Record the searches that were spooled while the database was down. This call blocks."""
-        self._searches.store_spooled()
 
     async def page(self, subject: str, patient: str, start: int) -> dict[str, object]:
         """Return matching searches, newest first. An empty filter matches all. Raises Rejected(E_NOT_FOUND)."""

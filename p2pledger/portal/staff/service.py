@@ -28,7 +28,6 @@ from p2pledger.portal.staff.officer.calls import OfficerCalls
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.routes import ChartNetwork, staff_routes
-from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 from p2pledger.records.vault import Vault
 from p2pledger.service.runner import Service
@@ -80,7 +79,6 @@ class StaffServer:
             started(f"{self.party.base}/?staff")
             nursery.start_soon(routes.charts.prepare)
             nursery.start_soon(officers.follower.follow)
-            nursery.start_soon(SearchLog(employer).store_spooled_always)
             nursery.start_soon(NamePublisher(employer, self.vaults, self.names).publish_always, routes.devices)
             nursery.start_soon(routes.devices.check_always)
             await service.until_stopped()

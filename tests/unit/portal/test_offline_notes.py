@@ -10,11 +10,12 @@ from starlette.applications import Starlette
 
 from p2pledger.custodian.emergency.store import CAPSULES
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.service.staff_searches import StaffSearches
 from p2pledger.health.access.emergency import OfflineOpening, sign_opening
 from p2pledger.health.key_release import policy
 from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.portal.staff import sessions
-from p2pledger.portal.staff.search_log import SearchLog, StaffSearch
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.primitives.codec import encode
 from p2pledger.records.emergency import seal_summary
 from tests.postgres import PostgresServer
@@ -90,18 +91,6 @@ async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number
         assert [one.number for one in other.openings()] == [1, 2]
 
 
-@pytest.mark.slow
-async def test_a_spooled_search_is_recorded_after_a_return_to_sqlite(tmp_path):
-    async with consoles_in(tmp_path) as consoles:
-        searches, search = (
-            SearchLog(consoles.routes.sessions.employer),
-            StaffSearch(1, "dr-weber", "W", "4711", True, ()),
-        )
-        searches.employer.tables.local.queue("emergency searches").append([encode(search)])
-        await searches.store_spooled_always()
-        assert [one["text"] for one in (await searches.page("dr-weber", "", 0))["rows"]] == ["4711"]
-
-
 @pytest.mark.system
 async def test_without_the_database_a_new_second_factor_opens_the_note_and_nothing_else(tmp_path, monkeypatch):
     with PostgresServer.create() as postgres:
@@ -139,7 +128,8 @@ async def test_without_the_database_a_new_second_factor_opens_the_note_and_nothi
             for server in consoles.servers:
                 server.sessions.employer.tables.note_server(is_down=False)
                 server.requests.notes.store.share_own()
-                (searches := SearchLog(server.sessions.employer)).store_spooled()
+                StaffSearches(server.sessions.employer.tables).store_spooled()
+            searches = SearchLog(server.sessions.employer)
             assert [one["text"] for one in (await searches.page("dr-weber", "", 0))["rows"]] == ["4711"]
             assert [one.reader for one in consoles.routes.requests.notes.store.unanchored()] == [device.account] * 2
 
