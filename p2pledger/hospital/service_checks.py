@@ -23,6 +23,7 @@ from p2pledger.custodian.member_checks import MemberCheck
 from p2pledger.custodian.service.database import custodian_of
 from p2pledger.custodian.state_copy_checks import CopyCheck
 from p2pledger.hospital import derived, probes
+from p2pledger.hospital.merge_links import check_merge_links
 from p2pledger.hospital.probes import Answer, ProbeFailed
 from p2pledger.judge import state_copy
 from p2pledger.node.config import Address
@@ -81,6 +82,7 @@ def service_checks(home: Home, gateways: Sequence[tuple[Path, Listing]] = ()) ->
             is_here = home.layout.vault_lock.exists() and kind not in ("gateway", "portal")
             yield kind, _ServiceCheck(listing, listing.base, may_be_elsewhere=not is_here)
     yield "vault", _check_vault_process
+    yield "merge links", check_merge_links
     if home.config.is_hospital:
         yield "settings", _check_folders
         yield "partners", _check_partners

@@ -58,5 +58,13 @@ class KeyNames(Record, frozen=True, tag=341):
     """Whether somebody else may have the account now."""
 
 
-NamingRequest: TypeAlias = CheckNaming | GetKeyNames
+class AnnounceGateway(Record, frozen=True, tag=344):
+    """Say at which base URL the gateway in front of a FHIR server can be asked for merges. Reply: NamingReply."""
+
+    system: str
+    """The identifier system of the server's patient ids."""
+    base: str
+
+
+NamingRequest: TypeAlias = CheckNaming | GetKeyNames | AnnounceGateway
 NamingAnswer: TypeAlias = NamingReply | KeyNames

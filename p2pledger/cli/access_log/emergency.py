@@ -170,8 +170,8 @@ def _follow_links(connection: Connection, pid: bytes) -> None:
     from p2pledger.hospital.merge_links import follow_links
 
     try:
-        if connection.home().config.gateway:
-            trio.run(follow_links, connection.home(), connection.organisation().account, pid, now_ms())
+        account = connection.organisation().account
+        trio.run(follow_links, connection.home(), tables_of(connection), account, pid, now_ms())
     except (Unavailable, ConfigError) as error:
         say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {error}")
 

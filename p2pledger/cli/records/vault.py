@@ -72,7 +72,7 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     from p2pledger.service.runner import prepare_process
 
     async def follow(pid: bytes) -> None:
-        await follow_links(home, node.account, pid, node.now_ms())
+        await follow_links(home, tables_of(connection), node.account, pid, node.now_ms())
 
     home, wallet = connection.home(), connection.organisation()
     prepare_process(home.config.node.log_level, home.config.node.log_format)

@@ -14,6 +14,7 @@ from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.people.directory import PatientDirectory
+from p2pledger.custodian.people.gateway_addresses import note_gateway
 from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.access_scopes import AccessScopes
@@ -152,7 +153,7 @@ from p2pledger.vault.enrolment_wire import (
     WaitingReply,
 )
 from p2pledger.vault.judge_wire import DescribeCopy, FindProxy, GetChartNames, GetListedReader, JudgeRequest, ProxyFound
-from p2pledger.vault.naming_wire import CheckNaming, NamingRequest
+from p2pledger.vault.naming_wire import AnnounceGateway, CheckNaming, NamingReply, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
     CheckCard,
@@ -392,6 +393,9 @@ class CustodianDispatcher:
         tables, service = self.staff.tables, gateway_name(caller.gateway or caller.key)
         if isinstance(request, RulesRequest):
             return await trio.to_thread.run_sync(answer_rules, tables, self._intake.labels, request)
+        if isinstance(request, AnnounceGateway):
+            await trio.to_thread.run_sync(note_gateway, tables, request.system, request.base)
+            return NamingReply()
         if isinstance(request, CheckNaming):
             return await trio.to_thread.run_sync(check_gateway, tables, service, request)
         try:

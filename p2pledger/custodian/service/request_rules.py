@@ -26,7 +26,7 @@ from p2pledger.vault.enrolment_wire import (
     ListWaitingPatients,
 )
 from p2pledger.vault.judge_wire import JudgeRequest
-from p2pledger.vault.naming_wire import NamingRequest
+from p2pledger.vault.naming_wire import AnnounceGateway, CheckNaming, GetKeyNames
 from p2pledger.vault.patient_wire import FetchOwn, FetchOwnPart
 from p2pledger.vault.portal_wire import CheckCard, ExchangeSpareKeys, KeepReaderNote, ListReaderNotes, SearchStaff
 from p2pledger.vault.privacy_wire import KeepStaffNames, PatientPrivacyRequest
@@ -113,7 +113,8 @@ _TABLE = (
     (WitnessRequest, OWN | PARTNER, FAILS),
     # Staff
     (wire.Enrol | wire.FindStaff | wire.DescribeReader | wire.CheckStaffList, OWN, ANSWERED),
-    (StaffRequest | NamingRequest | RulesRequest, OWN, ANSWERED),
+    (StaffRequest | CheckNaming | GetKeyNames | RulesRequest, OWN, ANSWERED),
+    (AnnounceGateway, OWN, FAILS),
     (KeepStaffNames, OWN | PARTNER, FAILS),
     (SearchStaff, PATIENT, FAILS),
     # Emergencies

@@ -79,9 +79,11 @@ class PortalAccess:
         await response(scope, receive, send)
 
     async def _answer(self, request: Request) -> bytes:
-        if not self.config.portal:
-            raise Rejected(Code.E_ROLE, "this gateway does not serve the portal; set portal = true in gateway.toml")
         signed = self._verified(await portal_body(request))
+        # Enrolling shows nothing, and a duplicate's ban on emergency access depends on it.
+        is_enrolment = signed.read.staff is not None and signed.read.target.startswith(ENROL_TARGET)
+        if not (self.config.portal or is_enrolment):
+            raise Rejected(Code.E_ROLE, "this gateway does not serve the portal; set portal = true in gateway.toml")
         if signed.read.staff is None:
             return await self._for_patient(request.scope, signed)
         async with self._lookups:
@@ -89,7 +91,7 @@ class PortalAccess:
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
-        if signed.read.target.startswith(ENROL_TARGET):
+        if is_enrolment:
             await self._enrol(TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET))))
             return encode(PortalAnswer(204, b""))
         if signed.read.target == SOURCES_TARGET:

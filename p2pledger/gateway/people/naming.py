@@ -16,10 +16,19 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Rejected, Unavailable
-from p2pledger.vault.naming_wire import CheckNaming, GetKeyNames, KeyNames, NamingAnswer, NamingReply, NamingRequest
+from p2pledger.vault.naming_wire import (
+    AnnounceGateway,
+    CheckNaming,
+    GetKeyNames,
+    KeyNames,
+    NamingAnswer,
+    NamingReply,
+    NamingRequest,
+)
 
 R = TypeVar("R", bound=NamingAnswer)
 _START_WAIT_S, _RETRY_S, _KNOWN_WAIT_S = 10.0, 5.0, 2.0
+ANNOUNCE_EVERY_S = 30.0
 _STAFF_MAX = 100_000
 _NO_ANSWER = (Unavailable, PeerFault, Rejected, RequestError)
 
@@ -45,6 +54,11 @@ class GatewayNaming:
             await trio.sleep(_RETRY_S)
             with suppress(*_NO_ANSWER):
                 await self.require()
+
+    async def announce(self, base: str) -> None:
+        """Tell the custodian service where to ask for our FHIR server's merges, once it has accepted our settings."""
+        if self._is_confirmed and self._settings.upstream is not None:
+            await self._ask(AnnounceGateway(self._settings.system, base), NamingReply)
 
     async def key_names(self, subject: str, revision: bytes = b"") -> KeyNames:
         """Return the names from which a person's keys are derived. They change only with the staff list's revision."""

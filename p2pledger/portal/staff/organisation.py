@@ -10,6 +10,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.deciding_state import copied_chain, own_row
 from p2pledger.custodian.people.directory import Candidate, PatientDirectory, TypedNumber, only_one
+from p2pledger.custodian.people.gateway_addresses import gateway_bases
 from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.role_limits import RoleLimits, stored_role_limits
 from p2pledger.custodian.service.database import Tables
@@ -18,6 +19,7 @@ from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import Role
+from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.http.portal_wire import PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.judge.chain_judge import CURRENT_S
 from p2pledger.moved import names_of
@@ -26,7 +28,7 @@ from p2pledger.portal.gateway_enrolment import SIGNED_FOR_MS, GatewayEnrolment
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -47,6 +49,7 @@ class Employer:
     people: str = ""
     """The identifier system of the numbers that staff use most."""
     gateway: PortalGateway | None = None
+    outgoing: Outgoing = NO_SETTINGS
     _reader: StaffListReader = field(default_factory=StaffListReader)
 
     async def staff(self) -> StaffList:
@@ -102,7 +105,7 @@ class Employer:
             return found
         try:
             with trio.fail_after(_FURTHER_S if found else _UNKNOWN_S), suppress(UnknownRequest):
-                await self._enrolment(self.gateway).enrol(str(number), self.ledger().time.now_ms())
+                await self._enrolment().enrol(self.gateway, str(number), self.ledger().time.now_ms())
         except (Outage, trio.TooSlowError) as error:
             if not found:
                 raise Outage(
@@ -111,17 +114,17 @@ class Employer:
         return await trio.to_thread.run_sync(self.directory.find, number)
 
     async def follow_links(self, pid: bytes) -> None:
-        """Have the gateway look for a patient's merges, so that a duplicate's ban on emergency access holds.
+        """Have the gateways look for a patient's merges, so that a duplicate's ban on emergency access holds.
 
         A failure is ignored, because an emergency must open while the gateway or the FHIR server is down.
         """
-        if self.gateway is not None:
-            with suppress(Outage):
-                await self._enrolment(self.gateway).follow_links(pid, self.ledger().time.now_ms())
+        with suppress(Outage, StoreError):
+            bases = await gateway_bases(self.tables, "" if self.gateway is None else self.gateway.base)
+            await self._enrolment().follow_links(bases, self.outgoing, pid, self.ledger().time.now_ms())
 
-    def _enrolment(self, gateway: PortalGateway) -> GatewayEnrolment:
+    def _enrolment(self) -> GatewayEnrolment:
         wallet = self.wallet()
-        return GatewayEnrolment(gateway, self.ledger().founding.chain, wallet.organisation, wallet.account)
+        return GatewayEnrolment(self.ledger().founding.chain, wallet.organisation, wallet.account)
 
     def read_fields(self, target: str, staff: PortalStaff) -> tuple[Bytes16, str, int, PortalStaff]:
         """Return the fields of a `PortalRead` at our own gateway."""

@@ -56,7 +56,7 @@ class StaffServer:
     async def serve(self, node: OwnNode, vault: Vault, started: Callable[[str], object], service: Service) -> None:
         """Serve the consoles. The caller does this machine's upkeep, and that of the vault's index."""
         home, options, given_nodes = node.home, self.options, list(self.nodes)
-        employer, font = _employer(node, options.people), Path(options.font) if options.font else None
+        employer, font = _employer(node, options.people, self.outgoing), Path(options.font) if options.font else None
         notes = OwnNotes(emergency_store(home, employer.tables, node.epochs.can))
         network = ChartNetwork(self.member_gateways, home.config.vault.shared_systems, notes)
         async with client(_PROVIDER_S, outgoing=self.outgoing) as http, service.tasks() as nursery:
@@ -91,7 +91,7 @@ class StaffServer:
             self.vaults[member.organisation] = VaultAddress(member.name, at.host, at.port, member.node)
 
 
-def _employer(node: OwnNode, people: str) -> Employer:
+def _employer(node: OwnNode, people: str, outgoing: Outgoing) -> Employer:
     home, custodian = node.home, custodian_of(node.home)
 
     def wallet() -> OrganisationWallet:
@@ -102,4 +102,5 @@ def _employer(node: OwnNode, people: str) -> Employer:
         node.follow_account()
         return node.ledger
 
-    return Employer(ledger, wallet, open_tables(home, custodian), home.layout.root / home.config.vault.staff, people)
+    staff_list = home.layout.root / home.config.vault.staff
+    return Employer(ledger, wallet, open_tables(home, custodian), staff_list, people, outgoing=outgoing)

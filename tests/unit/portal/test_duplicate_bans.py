@@ -6,19 +6,20 @@ import time
 import pytest
 import trio
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry
 
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.people.gateway_addresses import gateway_bases, note_gateway
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
-from p2pledger.demo.gateway import served
-from p2pledger.gateway.serve import public_app
 from p2pledger.health.consent.contracts import sign_pop
 from p2pledger.health_wire.api import Hello
+from p2pledger.hospital.merge_links import check_merge_links, follow_links
+from p2pledger.node.home.home import Home
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner
+from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import RecordRequestForm, RecordRequests
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import open_vault_session
@@ -99,11 +100,8 @@ async def test_the_ban_of_a_duplicate_under_review_holds(tmp_path, break_glass, 
 
 @pytest.mark.parametrize("is_offline", [False, True])
 async def test_the_console_has_a_new_link_followed_unless_the_gateway_fails(tmp_path, break_glass, is_offline):
-    async with consoles_in(tmp_path, rules=4) as consoles, trio.open_nursery() as nursery:
+    async with consoles_in(tmp_path, rules=4) as consoles:
         (browser, device, pid), place = await doctor_and_patient(consoles), consoles.place
-        setup = dataclasses.replace(place.setup, config=replace(place.setup.config, portal=True))
-        running = dataclasses.replace(place.running, registry=CollectorRegistry())
-        working = await served(nursery, public_app(setup, running)) + setup.config.path
         ban(place, place.patient("twin"))
         link = {"type": "replaces", "other": {"reference": "Patient/twin"}}
         place.behind.put({"resourceType": "Patient", "id": "ann", "link": [link]})
@@ -114,9 +112,10 @@ async def test_the_console_has_a_new_link_followed_unless_the_gateway_fails(tmp_
                 return await open_note(consoles, consoles.routes, browser, device, pid) == NOTE
             return await break_glass(consoles, device, pid) == {NOTE}
 
-        assert await opens_with(place.url), "this gateway refuses the consoles"
-        assert not await opens_with(working)
-        nursery.cancel_scope.cancel()
+        assert await opens_with(f"{place.url}/wrong")
+        await place.running.directory.naming.require()
+        await place.running.directory.naming.announce(place.url)
+        assert not place.setup.config.portal and not await opens_with(f"{place.url}/wrong")
 
 
 async def test_the_vault_service_has_links_followed_for_a_partner_unless_that_fails(tmp_path, break_glass, monkeypatch):
@@ -142,3 +141,36 @@ async def test_the_vault_service_has_links_followed_for_a_partner_unless_that_fa
         ban(consoles.place, twin)
         assert await break_glass(consoles, device, pid) == {NOTE}
         assert not await break_glass(consoles, device, pid)
+
+
+async def test_a_home_without_gateway_settings_has_links_followed_or_doctor_fails(tmp_path, monkeypatch):
+    async with consoles_in(tmp_path, rules=4) as consoles:
+        place, naming = consoles.place, consoles.place.running.directory.naming
+        place.home.layout.config.write_text(f'vault.gateways.fhir = "{"ab" * 32}"')
+        home, tables = Home.load(place.home.layout.root, {}), place.tables
+
+        async def faults():
+            return " ".join(one.reason for one in (await check_merge_links(home, None, place.chain.now_ms)).findings)
+
+        await naming.require()
+        assert not await faults(), "there is no note yet"
+        browser, device, pid = await doctor_and_patient(consoles)
+        assert "no gateway has announced" in await faults()
+        await naming.announce(f"{place.url}/wrong")
+        assert f"at {place.url}/wrong" in await faults()
+        await naming.announce(place.url)
+        await naming.announce(f"{place.url}/wrong")
+        assert not await faults(), "one gateway of each server is enough"
+        note_gateway(tables, "urn:laboratory", f"{place.url}/laboratory")
+        assert f"at {place.url}/laboratory" in await faults()
+
+        ban(place, place.patient("twin"))
+        link = {"type": "replaces", "other": {"reference": "Patient/twin"}}
+        place.behind.put({"resourceType": "Patient", "id": "ann", "link": [link]})
+        with pytest.raises(Unavailable, match="laboratory"):
+            await follow_links(home, tables, place.organisation.account, pid, place.chain.now_ms)
+        monkeypatch.setattr(Employer, "follow_links", lambda *_: trio.sleep(0))  # It would find the link too.
+        assert await open_note(consoles, consoles.routes, browser, device, pid) != NOTE
+
+        tables._now_s = lambda: time.time() + 86_401
+        assert not await gateway_bases(tables)
