@@ -7,8 +7,10 @@ StoreError.
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextvars import copy_context
-from threading import Thread
+from functools import partial
 from typing import Literal, get_args
+
+import trio
 
 from p2pledger.custodian.emergency.journal import Journal
 from p2pledger.custodian.service.database import Tables
@@ -31,7 +33,8 @@ def write_or_spool(tables: Tables, kind: Kind, item: bytes, write: Writer) -> No
         except Exception as error:
             written.set_exception(error)
 
-    Thread(target=copy_context().run, args=[attempt], daemon=True).start()  # A command must not wait for it to exit.
+    # This is a daemon thread, so a command can exit while it waits.
+    trio.lowlevel.start_thread_soon(partial(copy_context().run, attempt), lambda _: None)
     try:
         written.result(WAIT_S)
     except (DatabaseError, TimeoutError):
