@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
+from math import inf
 from typing import TypeAlias, TypeVar
 
 import msgspec
@@ -24,6 +25,7 @@ from p2pledger.gateway.search.paging import PAGE_MAX, Parameters, Result, Slice
 from p2pledger.gateway.search.references import comma_lists, name_of
 from p2pledger.gateway.upstream.charts import is_by_target, search_chart
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.recent_results import recent_part
 from p2pledger.gateway.upstream.scans import Bookmark, OrderedScan, Scan
 from p2pledger.http.errors import TOO_MANY, RequestError
 from p2pledger.http.memory import reserve, separate_account
@@ -63,18 +65,38 @@ class _LatestResults:
 
     scan: Scan
     most: int
+    is_only_source: bool
+    """Whether the answer has no records of another chart or hospital."""
     items: list[ExtractedResource] = field(default_factory=list)
     _spare: int = 0
     _seen: set[str] = field(default_factory=set)
     _with_older: set[Codes] | None = None
+    _recent: Scan | None = None
+    """The part of the search that is being read. It has all matches from `_since_ms` on."""
+    _since_ms: float = inf
 
     async def widen(self, visible: Collection[str]) -> list[ExtractedResource]:
+        """Return further observations, from a longer period if the present one has too few that are visible."""
+        shown = [one for one in self.items if name_of(one) in visible]
+        while True:
+            if self._recent is not None and (found := await self._older(self._recent, shown)):
+                return found
+            if self._recent is self.scan or sum(one.derived(_time) >= self._since_ms for one in shown) >= self.most:
+                return []
+            count, self._with_older = self.most + self._next_spare, None
+            self._recent, self._since_ms = await recent_part(self.scan, count, is_only_source=self.is_only_source)
+
+    @property
+    def _next_spare(self) -> int:
+        return min(32 * self._spare or 2, _SPARE_MAX)
+
+    async def _older(self, scan: Scan, shown: Sequence[ExtractedResource]) -> list[ExtractedResource]:
         """Return older observations of each code of which too few are known to be visible."""
-        counts = Counter(one.derived(_codes) for one in self.items if name_of(one) in visible)
+        counts = Counter(one.derived(_codes) for one in shown)
         wanted = None if self._with_older is None else {one for one in self._with_older if counts[one] < self.most}
         if wanted is not None and not wanted:
             return []
-        with_older, self._spare = set[Codes](), min(32 * self._spare or 2, _SPARE_MAX)
+        with_older, self._spare = set[Codes](), self._next_spare
 
         def choose(items: list[ExtractedResource]) -> list[ExtractedResource]:
             new = [x for x in items if name_of(x) not in self._seen and (wanted is None or x.derived(_codes) in wanted)]
@@ -82,7 +104,7 @@ class _LatestResults:
             with_older.update(Counter(x.derived(_codes) for x in new) - Counter(x.derived(_codes) for x in kept))
             return kept
 
-        found, self._with_older = await self.scan.select(choose), with_older
+        found, self._with_older = await scan.select(choose), with_older
         self._seen.update(map(name_of, found))
         return found
 
@@ -223,7 +245,8 @@ class PageFetch:
         for kind in sorted(long):
             scan = Scan(self.upstream, kind, owner, self.parameters)
             if part.latest is not None:
-                self._long[owner, kind] = _LatestResults(scan, part.latest)
+                is_only_source = part.ranking is None and len(self.owners) == 1
+                self._long[owner, kind] = _LatestResults(scan, part.latest, is_only_source)
             else:
                 ordered = OrderedScan(scan, part.ranking, part.listed, self._bookmarks.get((owner, kind)))
                 self._long[owner, kind] = _FirstResults(scan, ordered, self._enough)

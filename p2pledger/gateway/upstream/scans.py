@@ -47,11 +47,17 @@ class Scan:
         given = for_type(kind, parameters)
         filters = [pair for pair in given if pair[0] != "_sort"]
         lacking = [pair for pair in filters if not upstream.traits.can_search(kind, pair[0])]
-        self.upstream, self.kind = upstream, kind
+        self.upstream, self.kind, self._patient = upstream, kind, patient
         self.sort: Parameters = [pair for pair in given if pair[0] == "_sort"]
         self.warnings = dict[str, None]()
         self._sent = [patient_filter(kind, patient), *(pair for pair in filters if pair not in lacking)]
-        self._own, self._filters = LocalSearch.of(kind, lacking), filters
+        self._own, self.filters = LocalSearch.of(kind, lacking), filters
+
+    def narrowed(self, name: str, value: str) -> "Scan":
+        """Return a scan with one more filter, which adds its warnings to those of this one."""
+        scan = Scan(self.upstream, self.kind, self._patient, [*self.filters, (name, value), *self.sort])
+        scan.warnings = self.warnings
+        return scan
 
     async def first(self, sort: Parameters = (), size: int | None = None) -> ResultPage:
         """Return the first page in this order. `size` asks for smaller pages than usual."""
@@ -68,7 +74,7 @@ class Scan:
     def matches(self, page: ResultPage) -> list[ExtractedResource]:
         """Return a page's matches, and note its warnings."""
         self.warnings.update(dict.fromkeys(page.warnings))
-        return with_filters(self.kind, self._own.results(page.items, lambda one: one.resource), self._filters)
+        return with_filters(self.kind, self._own.results(page.items, lambda one: one.resource), self.filters)
 
     async def select(self, choose: Choose, most: int | None = None) -> list[ExtractedResource]:
         """Read all pages, and hold only what `choose` keeps. Raises TooManyRecords if there are more than `most`."""
