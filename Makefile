@@ -309,9 +309,7 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 	@touch $@
 
 gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's cost beside HAPI JPA and earlier releases, also for long, restricted and merged charts, and a replay of a hospital's day; needs Java, PostgreSQL and a quiet machine
-	$(PY) -m bench.gateway.chart_costs; status=$$?; \
-	$(PY) -m bench.gateway.chart_costs --small --charts 0 --ward 0 --everything 0 --vault-records --records 5000 20000 || status=1; \
-	$(PY) -m bench.gateway.compare --release 0.4.0 || status=1; \
+	$(PY) -m bench.gateway.chart_costs; status=$$?; $(PY) -m bench.gateway.compare --release 0.4.0 || status=1; \
 	$(PY) -m bench.gateway || status=1; $(PY) -m bench.gateway.replay --reads 300 && exit $$status
 
 soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 2.5 million transactions; stops after HOURS=1

@@ -204,15 +204,13 @@ def main() -> None:
     add("--charts", type=int, default=6, help="number of sample charts in each case; 0 leaves these cases out")
     add("--hospitals", nargs="*", type=int, choices=range(2, MEMBERS + 1), default=(2, 4), help="of a merged chart")
     add("--ward", type=int, default=40, help="number of patients on the ward")
-    add("--records", nargs="*", type=int, help="the lengths of the long charts in overlay mode")
+    add("--records", nargs="*", type=int, default=lengths, help="the lengths of the long charts in overlay mode")
     add("--vault-records", nargs="*", type=int, default=lengths, help="and of those in a vault")
     add("--everything", type=int, default=5_000, help="the longest chart of which all pages are read")
     add("--warm-up", type=int, default=100, help="number of openings with which HAPI is warmed up")
     add("--small", action="store_true", help="use the demo's FHIR server, which needs no Java")
     add("--out", help="a new folder in which to keep the logs of all programs")
     given = parser.parse_args()
-    if given.records is None:  # In the longest chart, HAPI's H2 database takes minutes to find the reports of results.
-        given.records = lengths if given.small else lengths[:-1]
     if min(given.charts, given.ward, *(one - 25 for one in (*given.records, *given.vault_records))) < 0:
         parser.error("a long chart needs at least 25 records, and no number can be negative")
     if not (chosen := [*_chosen_cases(given)]):

@@ -34,6 +34,7 @@ from p2pledger.gateway.upstream.client import (
 )
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.upstream.reverse_searches import can_omit_patient, own_referrers
 from p2pledger.gateway.upstream.scans import Scan
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.turns import Turn
@@ -50,6 +51,7 @@ _NAMES_AT_ONCE = 40
 """The most ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
 _QUICK_BYTES = 128 * 1024
 """Records up to this total size are processed without switching to a thread."""
+_REVERSE_PARAMETERS = frozenset(name for kinds in ALL_REFERRERS.values() for some in kinds.values() for name in some)
 _SELDOM_USED = frozenset({"has-member", "derived-from", "focus"})
 """The references that few of a chart's observations have, so that one search can find all of those."""
 _OPTIONAL_REFERRERS = frozenset({"Appointment", "ImagingStudy", "Procedure", "ServiceRequest", "Specimen"})
@@ -380,6 +382,10 @@ class Fetcher:
                 listed = await in_bundle(kind, self._patient, partial(lists_of, upstream, kind))
                 if listed is not None:
                     return listed
+            if await self._should_omit_patient(kind, filters):
+                own = await own_referrers(upstream, kind, filters[0], self._patient)
+                if own is not None:
+                    return own
             try:
                 return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
             except TooManyRecords as failure:
@@ -400,6 +406,12 @@ class Fetcher:
             return NO_UPSTREAM
         new = [item for item in result.items if not item.has_derived(referrals)]
         return await compute(partial(Found.of, result.items, may_be_shared=not result.warnings), new)
+
+    async def _should_omit_patient(self, kind: str, filters: Filters) -> bool:
+        """Return whether this is a search for the referrers of several records, which is faster without the patient."""
+        if len(filters) != 1 or filters[0][0] not in _REVERSE_PARAMETERS or "," not in filters[0][1]:
+            return False
+        return await can_omit_patient(self._upstream, kind, filters[0], (self._deadline - trio.current_time()) / 2)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | Fault:
         async with Turn(self._slots):

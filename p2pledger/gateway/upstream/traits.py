@@ -42,6 +42,8 @@ class ServerTraits:
     offset_limit: bool = False
     index_lag_s: float = 0.0
     page_size: int = 500
+    needs_patient: bool = False
+    """Whether searches are known to need a patient. This has no setting, because the gateway probes other servers."""
 
     def can_search(self, resource_type: str, parameter: str | None = None) -> bool:
         """Return False if the server is known not to search this type at all, or not by this parameter."""
@@ -68,12 +70,14 @@ PROFILES: Mapping[Profile, ServerTraits] = {
         },
         # Whether or not Epic has these searches, each would cost one request for every category.
         missing_searches=frozenset({"Observation.has-member", "Observation.derived-from", "Observation.focus"}),
+        needs_patient=True,
     ),
     "oracle-health": ServerTraits(
         missing_searches=_all_but("Observation", "patient", "subject", "category", "code", "date", "_lastUpdated")
         | _all_but("DiagnosticReport", "_id", "patient", "category", "code", "date", "encounter")
         | {"Binary"},
         page_size=200,
+        needs_patient=True,
     ),
     "medplum": ServerTraits(missing_searches=frozenset({"Binary"}), offset_limit=True),
     "azure": ServerTraits(),

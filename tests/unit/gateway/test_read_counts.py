@@ -14,6 +14,7 @@ from p2pledger.gateway.upstream import bundles
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import ServerTraits
 from tests.unit.gateway.place import observation
+from tests.unit.gateway.test_chart_labels import marked
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.ward import found, put, ref, resource
 from tests.vendors.hosting import vendor_place
@@ -68,6 +69,45 @@ async def test_a_later_answer_searches_once_for_each_kind_of_reference_and_lists
 async def test_no_label_is_lost_and_nothing_is_in_doubt_at_a_server_that(rewrite):
     async with long_chart(rewrite) as (_, sensitive):
         assert await sensitive() == await sensitive() == {"99": "HIV"}
+
+
+def report(name, result, patient="Patient/ann", **more):
+    return resource(f"DiagnosticReport/{name}", subject=ref(patient), result=[ref(f"Observation/{result}")], **more)
+
+
+def changed(bundle, **members):
+    return httpx2.Response(200, json=bundle | members)
+
+
+WITHOUT_PATIENT = {
+    "answers": changed,
+    "refuses": lambda _: httpx2.Response(403),
+    "finds nothing": lambda bundle: changed(bundle, entry=[], link=[]),
+    "fails on Ben's record": lambda bundle: httpx2.Response(500) if "Patient/ben" in str(bundle) else changed(bundle),
+    "labels the Bundle": lambda bundle: changed(bundle, meta=marked("PSY")),
+}
+"""What a server may make of the right answer to a search that names no patient."""
+
+
+@pytest.mark.parametrize("behaviour", WITHOUT_PATIENT)
+async def test_reports_are_found_without_naming_the_patient_and_only_hers_pass_labels_on(behaviour):
+    reports = [*(report(at, 0) for at in range(11)), report("own", 1, **HIV), report("other", 2, "Patient/ben", **HIV)]
+    server = IndexedServer([*(observation(str(at), **ANN) for at in range(3)), *reports])
+
+    async def answer(request):
+        response = await httpx2.ASGITransport(server.app()).handle_async_request(request)
+        await response.aread()
+        return (changed if "patient" in request.url.params else WITHOUT_PATIENT[behaviour])(response.json())
+
+    async with httpx2.AsyncClient(transport=httpx2.MockTransport(answer)) as http:
+        upstream = Upstream(http, "http://server.example/fhir", 95)
+        items = await upstream.search(("Observation",), [("patient", "ann")])
+        for _ in range(2):
+            server.asked.clear()
+            lookup = await Labeller(upstream, LabellingPolicy(), inf, 10).begin("ann", items, "TREAT")
+            assert await lookup.complete(range(3)) == [("N",), ("HIV", "r"), ("N",)]
+    asked = [one.partition("=")[0] for one in server.asked if one.startswith("/DiagnosticReport")]
+    assert (asked == ["/DiagnosticReport?result"]) == (behaviour == "answers")
 
 
 async def test_a_read_by_id_scans_a_long_chart_once_if_the_server_has_no_reverse_searches():
