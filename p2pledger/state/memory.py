@@ -1,9 +1,9 @@
-"""A cache of state reads and of values derived from them. It lasts across blocks, and writes keep it correct.
+"""A cache of state reads and of values derived from them. Writes keep it correct.
 
-Most keys that a transaction reads were also read by earlier ones: who is acting, for whom, and under which rules. A
-`StateCache` answers these with one dict lookup. It also caches the results of `remembered` functions, together with
-every key and prefix that they read, and drops a result when one of those is written. A cached result therefore equals a
-fresh one, as long as the function depends only on its argument and the state.
+Most transactions ask what earlier ones have asked: who is acting, and under which rules. A `StateCache` keeps the
+results of `remembered` functions across blocks, together with every key and prefix that they read, and drops a result
+when one of those is written. A cached result therefore equals a fresh one, as long as the function depends only on its
+argument and the state. Plain reads are cached only from one block to the next, for admission and for queries.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -100,21 +100,25 @@ class StateCache:
         """The first bytes of all keys on which derived values depend, each with the lengths of its scanned prefixes."""
 
     def read_by(self, read: Get) -> None:
-        """Use `read` for cache misses from now on. It must read the same state."""
+        """Forget the cached reads, and use `read` from now on. The derived values must be right for its state."""
+        self.values.clear()
         self.values.read = read
 
     def note(self, writes: Writes) -> None:
         """Cache these writes, and drop the derived values that depend on them."""
         self.values.update(writes)
+        self.invalidate(writes)
+
+    def invalidate(self, writes: Writes) -> None:
+        """Drop the derived values that depend on these writes. This is enough for an owner that caches no reads."""
         watched = self._watched
         for key in writes:
             if key[0] in watched:
                 self._forget_readers(key, writes[key])
 
     def drop(self, keys: Iterable[bytes]) -> None:
-        """Evict these keys, and the derived values that depend on them."""
+        """Drop derived values like `invalidate`, for keys whose new values are unknown."""
         for key in keys:
-            self.values.pop(key, None)
             if key[0] in self._watched:
                 self._forget_readers(key, _UNKNOWN)
 

@@ -44,7 +44,7 @@ class Overlay(CachingView):
     def apply(self, writes: Writes, memory: StateCache | None = None) -> None:
         """Add writes to the active layer.
 
-        If they came from a `BlockDraft`, pass its cache as `memory`, because that cache already includes them.
+        If they came from a `BlockDraft`, pass its cache as `memory`, whose derived values already reflect them.
         """
         self._active.update(writes)
         if memory is None:
@@ -102,7 +102,9 @@ class Overlay(CachingView):
 class BlockDraft(CachingView):
     """The changes that one block makes on top of a fixed state. Writes are visible at once, and can be rolled back.
 
-    The draft borrows an overlay's read cache, which returns to the overlay with the writes (`Overlay.apply`).
+    The draft borrows an overlay's cache of derived values, which returns to the overlay with the writes
+    (`Overlay.apply`). It does not cache plain reads: among many patients, few keys are read twice, and keeping them all
+    costs more than reading those few again.
     """
 
     __slots__ = ("_base", "_layers", "_undo", "_written")
@@ -113,17 +115,14 @@ class BlockDraft(CachingView):
         self._undo: list[tuple[bytes, bytes | None]] | None = None
         """The undo log of the current attempt: each changed key with the draft's previous entry for it."""
         self._layers = [self._written]
-        """The changes above `_base`, the newest first. Among many patients most reads miss the cache, so a draft reads
-        an overlay's layers itself, in one function.
-        """
+        """The changes above `_base`, the newest first. A draft reads an overlay's layers itself, in one function."""
         if isinstance(base, Overlay):
             self._base = base.base
             self._layers += base.layers
         layers = [layer.values for layer in self._layers]
         read = self._base.reader(layers) if hasattr(self._base, "reader") else layered(self._base.get, layers)
-        memory = base.lend() if isinstance(base, Overlay) else StateCache(read)
-        memory.read_by(read)
-        super().__init__(memory)
+        super().__init__(base.lend() if isinstance(base, Overlay) else StateCache(read))
+        self.get = read
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Scan a prefix, like `Overlay.scan`."""
@@ -139,7 +138,7 @@ class BlockDraft(CachingView):
             written = self._written.values
             self._undo += [(key, written.get(key, _ABSENT)) for key in writes]
         self._written.values.update(writes)
-        self.memory.note(writes)
+        self.memory.invalidate(writes)
 
     def withdraw(self, keys: Sequence[bytes]) -> None:
         """Take back the draft's changes to these keys."""

@@ -12,7 +12,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity import guardian_state
 from p2pledger.health.vocabulary import Count, IdentityKind
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, cached_state_decoder, decode, encode, state_decoder
+from p2pledger.primitives.codec import Record, decode, encode, state_decoder
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Height
 from p2pledger.state.memory import remembered, remembered_if_frequent
@@ -213,7 +213,7 @@ def organisations(state: StateView) -> Iterator[Organisation]:
         yield decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX)
 
 
-_stored_owner, _stored_identity = state_decoder(KeyOwner), cached_state_decoder(Identity)
+_stored_owner, _stored_identity = state_decoder(KeyOwner), state_decoder(Identity)
 
 
 def key_owner(account: AccountKey, state: StateView) -> KeyOwner | None:
