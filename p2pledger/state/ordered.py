@@ -98,7 +98,8 @@ class OrderedMap(Generic[V]):
         keys, count_before = self._sorted.get(kind) or ([], 0)
         if count == count_before:
             return keys
-        fresh = [key for key in islice(reversed(self.values), count - count_before) if key.startswith(kind)]
+        added, end = islice(reversed(self.values), count - count_before), prefix_end(kind)
+        fresh = [key for key in added if kind <= key and (end is None or key < end)]  # Faster than `startswith`.
         if keys and len(fresh) <= _INSERT_MAX:
             for key in fresh:
                 insort(keys, key)

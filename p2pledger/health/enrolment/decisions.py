@@ -255,7 +255,7 @@ def evaluate(
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return plain
-    return _for_staff(request, reader, time_ms, state)
+    return decide(request, reader, consents_of(request.pid, state), _context_of(request.pid, time_ms, state))
 
 
 def _within_limits(
@@ -274,6 +274,7 @@ def _within_limits(
 def _by_consents(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey]
 ) -> Decision:
+    """Decide a staff member's request in protocol version 4."""
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return Decision(reader, "none")
@@ -284,9 +285,13 @@ def _by_consents(
 
 
 def _for_staff(request: AccessRequest, reader: Reader, time_ms: int, state: StateView) -> Decision:
-    setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
-    if request.purpose != "BTG" and restrictions.is_in_effect(state):
+    setting = _context_of(request.pid, time_ms, state)
+    if request.purpose != "BTG":
         if (permissions := _unrestricted_consents(request.pid, request.basis, state)) is not None:
             return decide_unrestricted(permissions, request, reader, setting)
         return _rule_for((request.pid, request.basis), state).decide(request, reader, setting)
     return decide(request, reader, consents_of(request.pid, state), setting)
+
+
+def _context_of(pid: bytes, time_ms: int, state: StateView) -> EvaluationContext:
+    return EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(pid, state))
