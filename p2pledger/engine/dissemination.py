@@ -302,6 +302,11 @@ class Dissemination:
             for node in nodes:
                 yield from transmit(self._router.send(node, BatchAnnounce(ids)))
 
+    def on_announce(self, node: NodeId, announced: BatchAnnounce) -> Iterator[EngineEffect]:
+        """Request the announced batches that we lack. A slower peer announces committed ones, which need no hashing."""
+        unknown = [key for key in announced.ids if key not in self.pool and not self._ledger.has_body(key)]
+        return self.ask_for(unknown, [node])
+
     def ask_for(self, ids: Iterable[BatchId], nodes: Iterable[NodeId]) -> Iterator[EngineEffect]:
         """Request the given batches, except any that we already have or have just requested."""
         now = self._timers.monotonic_ms

@@ -427,7 +427,7 @@ class Engine:
             case wire.BatchPush():
                 yield from self._batches.on_push(origin, message.data)
             case wire.BatchAnnounce():
-                yield from self._batches.ask_for(message.ids, [origin])
+                yield from self._batches.on_announce(origin, message)
             case wire.BatchRequest():
                 yield from self._limit.paid(origin, self._batches.on_request(origin, message))
             case wire.HeaderRequest() if message.block_hash not in _NOT_FOR_HEADERS:

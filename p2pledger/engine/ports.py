@@ -156,6 +156,9 @@ class LedgerStore(Protocol):
     def body(self, batch: BatchId) -> bytes | None:
         """Return the bytes of an unpruned batch, or None."""
 
+    def has_body(self, batch: BatchId) -> bool:
+        """Return whether the store has a batch, whole or pruned, without checking its bytes."""
+
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
         """Return what remains of a pruned transaction batch, or None if the store has no such batch."""
 
