@@ -3,7 +3,7 @@
 //! A version is the number of an entry in the write-ahead log. Each row knows the entry that wrote it, so a new row
 //! needs no undo record: an older version simply does not see it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// What each row counts for beside its key and value: `ROW_BYTES` in `storage/write_buffer.py`.
@@ -41,7 +41,7 @@ impl Key {
 }
 
 /// The first four bytes of a key in the upper half, and how many of them it has in the lower.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardName(u64);
 
 impl ShardName {
@@ -81,17 +81,24 @@ pub type Shard = BTreeMap<Key, Row>;
 
 #[derive(Default)]
 pub struct Rows {
-    pub shards: BTreeMap<ShardName, Shard>,
+    shards: HashMap<ShardName, Shard>,
+    /// The keys of `shards` in order. Only scans and passes need that, and a read is faster without it.
+    pub names: BTreeSet<ShardName>,
     /// The memory that the newest version counts for.
     pub size: usize,
     /// The shards that have moved to the tables, with the entry that moved them. Older versions still read them.
     moved: BTreeMap<(ShardName, u64), Arc<Shard>>,
+    /// The last entry that has moved a shard. From this version on, a read need not search `moved`.
+    last_move: u64,
     /// The rows that each entry has overwritten.
     replaced: BTreeMap<u64, Shard>,
 }
 
 impl Rows {
     fn shard_at(&self, name: ShardName, version: u64) -> Option<&Shard> {
+        if version >= self.last_move {
+            return self.shards.get(&name);
+        }
         let moved_since = self.moved.range((name, version + 1)..).next().filter(|((moved, _), _)| *moved == name);
         moved_since.map(|(_, shard)| &**shard).or_else(|| self.shards.get(&name))
     }
@@ -112,7 +119,7 @@ impl Rows {
         let (low, high) = (first.shard(), Key::new(b"", &[prefix, &[0xff; SHARD_BYTES]].concat()).shard());
         let mut names = vec![low];
         if low < high {
-            names.extend(self.shards.range(low..=high).map(|(name, _)| *name));
+            names.extend(self.names.range(low..=high));
             names.extend(self.moved.range((low, 0)..=(high, u64::MAX)).map(|((name, _), _)| *name));
             names.sort_unstable();
             names.dedup();
@@ -132,7 +139,11 @@ impl Rows {
     pub fn put(&mut self, key: Key, value: Value, entry: u64) -> usize {
         let size = size_of(&key, &value);
         self.size += size;
-        if let Some(old) = self.shards.entry(key.shard()).or_default().insert(key.clone(), Row { entry, value }) {
+        let shard = self.shards.entry(key.shard()).or_default();
+        if shard.is_empty() {
+            self.names.insert(key.shard());
+        }
+        if let Some(old) = shard.insert(key.clone(), Row { entry, value }) {
             self.size -= size_of(&key, &old.value);
             if old.entry != entry {
                 self.replaced.entry(entry).or_default().insert(key, old);
@@ -145,6 +156,8 @@ impl Rows {
     pub fn take_out(&mut self, name: ShardName, entry: u64) -> Arc<Shard> {
         let shard = Arc::new(self.shards.remove(&name).unwrap_or_default());
         self.size -= shard.iter().map(|(key, row)| size_of(key, &row.value)).sum::<usize>();
+        self.names.remove(&name);
+        self.last_move = self.last_move.max(entry);
         self.moved.insert((name, entry), Arc::clone(&shard));
         shard
     }

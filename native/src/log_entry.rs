@@ -38,20 +38,21 @@ impl LogEntry {
         self.left.add(b"", name);
     }
 
-    /// Returns the entry's bytes, or none if it records nothing.
-    pub fn encode(self) -> Vec<u8> {
+    /// Returns the entry's bytes in parts, which saves copying megabytes. There are none if it records nothing.
+    pub fn encode(self) -> Vec<Vec<u8>> {
         if self.rows.count + self.patches.count + self.left.count == 0 {
             return Vec::new();
         }
-        let mut out = vec![ARRAY_OF_THREE];
+        let mut parts = vec![vec![ARRAY_OF_THREE]];
         for (items, (short, long)) in [(self.rows, MAP), (self.patches, MAP), (self.left, ARRAY)] {
+            let mut head = Vec::new();
             match u8::try_from(items.count) {
-                Ok(count @ ..16) => out.push(short | count),
-                _ => push_long_length(&mut out, long, items.count),
+                Ok(count @ ..16) => head.push(short | count),
+                _ => push_long_length(&mut head, long, items.count),
             }
-            out.extend(items.data);
+            parts.extend([head, items.data]);
         }
-        out
+        parts
     }
 }
 

@@ -4,6 +4,7 @@
 //! One thread writes, and any thread reads. Nobody runs Python code or waits for the GIL while holding the lock.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -72,7 +73,7 @@ struct State {
 
 impl State {
     fn is_due(&self, room: usize) -> bool {
-        !self.rows.shards.is_empty() && (self.owed > 0 || self.rows.size > room)
+        !self.rows.names.is_empty() && (self.owed > 0 || self.rows.size > room)
     }
 
     /// Takes out the shards that must move to the tables now, and tells whether that ends a pass.
@@ -80,12 +81,12 @@ impl State {
         if change.size > 0 || !self.is_due(room) {
             let flushes_max = self.pace.turn * if self.has_passed { self.pace.small_flushes } else { 1 };
             let flushes = (self.rows.size / change.size.max(1)).max(self.pace.turn).min(flushes_max);
-            self.owed = self.rows.shards.len().div_ceil(flushes);
+            self.owed = self.rows.names.len().div_ceil(flushes);
         }
         let (mut leaving, mut count, mut ends_pass) = (BTreeMap::new(), 0, false);
         while self.is_due(room) && count < self.pace.leaving_max {
             if self.pass.is_empty() {
-                self.pass.extend(self.rows.shards.keys());
+                self.pass.extend(&self.rows.names);
                 self.pass.sort_by_cached_key(|name| name.bytes().pop());
                 self.pass.reverse();
             }
@@ -217,7 +218,7 @@ impl WriteBuffer {
         changes: [Bound<'py, PyDict>; 3],
         room: usize,
         tree: &Bound<'py, PyAny>,
-    ) -> PyResult<(Vec<u8>, Evicted<'py>, bool)> {
+    ) -> PyResult<(Bound<'py, PyBytes>, Evicted<'py>, bool)> {
         let (py, tree, [state, records, lines]) = (tree.py(), tree.extract()?, changes);
         let mut change = Change { number, entry: LogEntry::default(), size: 0 };
         let records = self.put_patches(py, &mut change, given(&records)?, &tree)?;
@@ -233,7 +234,7 @@ impl WriteBuffer {
             drop(forgotten);
             evicted
         });
-        Ok((change.entry.encode(), by_table(py, &leaving, &tree)?, ends_pass))
+        Ok((joined(py, &change.entry.encode())?, by_table(py, &leaving, &tree)?, ends_pass))
     }
 
     fn open(&self, number: u64) -> Option<BufferVersion> {
@@ -244,6 +245,11 @@ impl WriteBuffer {
         *state.readers.entry(number).or_default() += 1;
         Some(BufferVersion(Arc::new(Reader { buffer: self.clone(), number, is_open: AtomicBool::new(true) })))
     }
+}
+
+fn joined<'py>(py: Python<'py>, parts: &[Vec<u8>]) -> PyResult<Bound<'py, PyBytes>> {
+    let length = parts.iter().map(Vec::len).sum();
+    PyBytes::new_with(py, length, |mut out| Ok(parts.iter().try_for_each(|part| out.write_all(part))?))
 }
 
 fn given(rows: &Bound<'_, PyDict>) -> PyResult<Given> {
