@@ -7,6 +7,8 @@ use sha2::{Digest, Sha256};
 use crate::gil::release_if_many;
 
 type Hash = [u8; 32];
+/// For each outcome, the hash of its events and the leaf hash of its receipt.
+type Hashes = Vec<(Hash, Hash)>;
 type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 /// A transaction's id, code and events, as Python objects.
 type Given<'py> = (Bound<'py, PyAny>, Bound<'py, PyAny>, Bound<'py, PyAny>);
@@ -15,22 +17,24 @@ type Classes<'py> = (Bound<'py, PyAny>, Bound<'py, PyAny>);
 /// The receipts and the leaf hashes.
 type Results<'py> = (Vec<Bound<'py, PyAny>>, Bound<'py, PyList>);
 
-/// Hashes values in their canonical MessagePack encoding.
-struct Hasher(Sha256);
+/// Writes values in their canonical MessagePack encoding.
+struct Encoder(Vec<u8>);
 
-impl Hasher {
+impl Encoder {
     fn new(prefix: &[u8]) -> Self {
-        Self(Sha256::new_with_prefix(prefix))
+        let mut data = Vec::with_capacity(256);
+        data.extend(prefix);
+        Self(data)
     }
 
     fn marked(&mut self, marker: u8, width: usize, number: u64) {
-        self.0.update([marker]);
-        self.0.update(&number.to_be_bytes()[8 - width..]);
+        self.0.extend([marker]);
+        self.0.extend(&number.to_be_bytes()[8 - width..]);
     }
 
     fn number(&mut self, number: u64) {
         match number {
-            ..0x80 => self.0.update([number as u8]),
+            ..0x80 => self.0.extend([number as u8]),
             0x80..0x100 => self.marked(0xcc, 1, number),
             0x100..0x1_0000 => self.marked(0xcd, 2, number),
             0x1_0000..0x1_0000_0000 => self.marked(0xce, 4, number),
@@ -40,7 +44,7 @@ impl Hasher {
 
     fn array(&mut self, length: usize) {
         match length {
-            ..0x10 => self.0.update([0x90 + length as u8]),
+            ..0x10 => self.0.extend([0x90 + length as u8]),
             0x10..0x1_0000 => self.marked(0xdc, 2, length as u64),
             _ => self.marked(0xdd, 4, length as u64),
         }
@@ -52,15 +56,15 @@ impl Hasher {
             length @ 0x100..0x1_0000 => self.marked(0xc5, 2, length),
             length => self.marked(0xc6, 4, length),
         }
-        self.0.update(bytes);
+        self.0.extend(bytes);
     }
 
     fn nil(&mut self) {
-        self.0.update([0xc0]);
+        self.0.extend([0xc0]);
     }
 
-    fn finish(self) -> Hash {
-        self.0.finalize().into()
+    fn hash(self) -> Hash {
+        Sha256::digest(self.0).into()
     }
 }
 
@@ -73,24 +77,24 @@ struct Outcome<'a> {
 impl Outcome<'_> {
     /// Returns the hash of the events, and the leaf hash of the receipt.
     fn hashes(&self, height: u64, index: u64) -> (Hash, Hash) {
-        let mut events = Hasher::new(b"");
+        let mut events = Encoder::new(b"");
         events.array(self.events.len());
         self.events.iter().for_each(|event| events.bytes(event));
-        let events = events.finish();
-        let mut leaf = Hasher::new(b"\0r");
+        let events = events.hash();
+        let mut leaf = Encoder::new(b"\0r");
         leaf.array(5);
         leaf.number(height);
         leaf.number(index);
         leaf.bytes(self.transaction);
         leaf.number(self.code);
         leaf.bytes(&events);
-        (events, leaf.finish())
+        (events, leaf.hash())
     }
 }
 
-fn leaf_of_writes(mut writes: Vec<Write<'_>>) -> Hash {
+fn leaf_of_writes(mut writes: Vec<Write<'_>>) -> Vec<u8> {
     writes.sort_unstable_by_key(|(key, _)| *key);
-    let mut leaf = Hasher::new(b"\0w");
+    let mut leaf = Encoder::new(b"\0w");
     leaf.array(writes.len());
     for (key, value) in writes {
         leaf.array(2);
@@ -100,7 +104,12 @@ fn leaf_of_writes(mut writes: Vec<Write<'_>>) -> Hash {
             None => leaf.nil(),
         }
     }
-    leaf.finish()
+    leaf.0
+}
+
+/// Hashes a long message with OpenSSL, which is twice as fast as `sha2` on a CPU without SHA instructions.
+fn hash_long<'py>(py: Python<'py>, message: &[u8]) -> PyResult<Bound<'py, PyAny>> {
+    py.import("hashlib")?.call_method1("sha256", (message,))?.call_method0("digest")
 }
 
 fn bytes_of<'a>(value: &'a Bound<'_, PyAny>) -> Option<&'a [u8]> {
@@ -111,8 +120,8 @@ fn write_of<'a>((key, value): &'a (Bound<'_, PyAny>, Bound<'_, PyAny>)) -> Optio
     Some((bytes_of(key)?, if value.is_none() { None } else { Some(bytes_of(value)?) }))
 }
 
-/// Returns the hashes of each outcome and the leaf hash of the writes, or `None` if a value has an unusual type.
-fn hash_all(height: u64, given: &[Given<'_>], writes: &Bound<'_, PyDict>) -> Option<(Vec<(Hash, Hash)>, Hash)> {
+/// Returns the hashes of each outcome and the encoded leaf of the writes, or `None` if a value has an unusual type.
+fn hash_all(height: u64, given: &[Given<'_>], writes: &Bound<'_, PyDict>) -> Option<(Hashes, Vec<u8>)> {
     let tuples = given.iter().map(|(_, _, events)| events.cast_exact::<PyTuple>().ok()).collect::<Option<Vec<_>>>()?;
     let events: Vec<_> = tuples.iter().flat_map(|tuple| tuple.iter()).collect();
     let events = events.iter().map(bytes_of).collect::<Option<Vec<_>>>()?;
@@ -143,7 +152,7 @@ pub fn block_results<'py>(
     let (executed, receipt) = classes;
     let leaves = PyList::new(writes.py(), hashes.iter().map(|(_, leaf)| &leaf[..]))?;
     if !writes.is_empty() {
-        leaves.append(&last_leaf[..])?;
+        leaves.append(hash_long(writes.py(), &last_leaf)?)?;
     }
     let receipts = outcomes.into_iter().zip(&hashes).enumerate().map(|(index, ((id, code, events), (hash, _)))| {
         executed.call1((receipt.call1((&height, index, id, code, &hash[..]))?, events))
