@@ -1,6 +1,7 @@
 """Fixtures and hooks for all tests: tiers (tiers.py), attack tests (attack.py) and PostgreSQL (postgres.py)."""
 
-from collections.abc import Iterator
+import gc
+from collections.abc import Generator, Iterator
 
 import hypothesis
 import pytest
@@ -53,6 +54,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--tier", choices=TIERS, help="run only this tier")
     group.addoption("--group", choices=GROUPS, help="run only this group of the extended tier")
     group.addoption("--slice", choices=SLICES, help="run only this slice of the extended tier")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector from scanning modules and test items again and again: they last for the whole run."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -1,6 +1,7 @@
 """The tool counts honestly, and every explanation of a survivor is about a mutant that there is."""
 
 import ast
+from functools import cache
 from types import FunctionType
 
 import pytest
@@ -10,7 +11,11 @@ from tests.mutation.mutants import Mutant, modules, mutants_of
 from tests.mutation.operators import changes
 from tests.mutation.planting import function_of
 
-ALL = {mutant.name: mutant for module in modules() for mutant in mutants_of(module)}
+
+@cache
+def all_mutants() -> dict[str, Mutant]:
+    """Find the mutants on first use. That takes seconds, and every tier imports this file."""
+    return {mutant.name: mutant for module in modules() for mutant in mutants_of(module)}
 
 
 def said(source: str) -> list[str]:
@@ -49,7 +54,7 @@ def test_small_changes(source: str, expected: list[str]) -> None:
 @pytest.mark.slow
 def test_every_mutant_has_a_name_of_its_own_and_another_code() -> None:
     """A mutant is planted in the function that it names, and is not the function that was there."""
-    assert len(ALL) == sum(len(mutants_of(module)) for module in modules())
+    assert len(all_mutants()) == sum(len(mutants_of(module)) for module in modules())
     for mutant in mutants_of("consensus.tally"):
         assert mutant.code().co_code + repr(mutant.code().co_consts).encode() != _genuine(mutant)
 
@@ -61,14 +66,14 @@ def _genuine(mutant: Mutant) -> bytes:
 
 def test_every_function_with_mutants_is_found() -> None:
     """Methods, properties and functions alike; an unknown one would never be planted."""
-    for mutant in {mutant.where: mutant for mutant in ALL.values()}.values():
+    for mutant in {mutant.where: mutant for mutant in all_mutants().values()}.values():
         assert isinstance(function_of(mutant), FunctionType)
 
 
 def test_no_explanation_is_about_a_mutant_that_is_not_there() -> None:
     """Whoever changes a function looks at the explanations of its survivors again."""
     known = report.explanations()
-    assert sorted(known.keys() - ALL.keys()) == []
+    assert sorted(known.keys() - all_mutants().keys()) == []
     for name, why in known.items():
         kind, _, reason = why.partition(": ")
         assert kind in report.KINDS and reason, f"{name}: {why}"

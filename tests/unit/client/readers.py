@@ -2,8 +2,10 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import cache
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
 import trio
@@ -22,11 +24,13 @@ from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import OwnVault, ask_for
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Vault
 from p2pledger.threshold.dkg import CeremonyId
+from p2pledger.threshold.long_term import ThresholdKey
 from p2pledger.threshold.participant import seeded
 from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
@@ -88,6 +92,14 @@ class Holder(HonestNode):
         return SharesReply(question.id, self.keeper.validator, holder.index, *epochs, shares)
 
 
+@cache
+def _sealed_sample(person: str, joint_key: ThresholdKey, chain: ChainId) -> PreparedBatch:
+    """Label and encrypt a sample chart. That takes longer than most tests, so they share one read-only result."""
+    origin = IngestContext(CUSTODIAN, capsules=Capsules.to_key(joint_key, chain))
+    prepared = prepare_bundle(bundle(person), origin, Patient(PID, PATIENT_BOX.public))
+    return replace(prepared, objects=MappingProxyType(prepared.objects))
+
+
 @dataclass
 class Ward:
     """Fidel's 182 records at Berg; `chart` is what a reader may know of them."""
@@ -110,9 +122,8 @@ class Ward:
                 assert late is not None
                 keeper.shares[1, 0] = late
         self.capsules = Capsules.to_key(active.key, self.chain.chain)
-        origin = IngestContext(CUSTODIAN, capsules=self.capsules)
         self.source = bundle(self.person)
-        self.prepared: PreparedBatch = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
+        self.prepared = _sealed_sample(self.person, active.key, self.chain.chain)
         self.vault = Vault(self.folder / "vault", CUSTODIAN.box)
         if self.sample:
             self.vault.put_batch(self.prepared.operation.batch_id, self.prepared.sealed_manifest, self.prepared.objects)
