@@ -23,14 +23,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := applications simulate-all peer-checks protocol-experiment mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes first-step rolling-upgrade released-programs \
+EXTENDED := applications simulate-all peer-checks protocol-experiment mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes exhaustive test-package first-step rolling-upgrade released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: collect exhaustive test-package package-tools applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -127,6 +127,10 @@ gateway: $(VENV)/.gateway  ## a hospital's FHIR server behind the gateway, with 
 
 test: lint types imports test-fast  ## tier 1, before every commit: lint, types, import rules and the fast tests
 
+# Importing the tests compiles them. On a fresh clone, every worker would otherwise do that for itself.
+collect: $(VENV)/.dev
+	$(PYTEST) --collect-only -q -m smoke
+
 test-fast: $(VENV)/.dev  ## the fast tests alone; lists the slowest, which may need the `slow` marker
 	$(PYTEST) $(BY_FILE) --tier fast --durations 10
 
@@ -151,9 +155,9 @@ test-slice: $(VENV)/.dev  ## one slice of tier 4: SLICE=NAME, or else the one th
 	@commit=$$(git rev-parse HEAD) && slice=$$($(PY) -m tests.tiers $$commit) && \
 		$(MAKE) --no-print-directory test-slice SLICE=$$slice
 else
-test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model)
+test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model) $(if $(filter package-%,$(SLICE)),package-tools)
 	@echo "Extended tier, slice $(SLICE). To run it again: make test-slice SLICE=$(SLICE)"
-	$(PYTEST) $(if $(filter releases-%,$(SLICE)),$(BY_FILE),$(BY_TEST)) --slice $(SLICE)
+	$(PYTEST) $(if $(filter releases-% package-%,$(SLICE)),$(BY_FILE),$(BY_TEST)) --slice $(SLICE)
 endif
 
 slices: $(VENV)/.dev  ## list the slices of tier 4
@@ -256,6 +260,15 @@ observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which fr
 
 long-processes: $(VENV)/.dev  ## the tests with real nodes that take too long for every CI run
 	$(PYTEST) --group processes
+
+exhaustive: $(VENV)/.dev  ## the long tests that try every step, byte or interaction in turn, without real nodes
+	$(PYTEST) $(BY_TEST) --group exhaustive
+
+test-package: $(VENV)/.dev package-tools  ## build the Debian package, install it and run its node; needs root and Rust
+	$(PYTEST) --group package
+
+package-tools:
+	$(APT_INSTALL) mount passwd python3 systemd
 
 chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))

@@ -17,11 +17,13 @@ import pytest
 TIERS = ("fast", "full", "system", "extended")
 
 GROUPS = {
-    "seeds": 20,
+    "seeds": 30,
     "mutants": 5,
     "model": 1,
     "releases": 1,
     "orders": 1,
+    "exhaustive": 1,
+    "package": 1,
     "applications": 0,
     "bench-guard": 0,
     "browser": 0,

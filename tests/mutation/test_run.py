@@ -15,6 +15,7 @@ def campaign(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.extended("exhaustive")
 def test_a_test_kills_what_it_notices_and_nothing_else(tmp_path) -> None:
     """All mutants of `covers` but those that its tests cannot tell from it; a test of something else kills none."""
     journal = tmp_path / "journal"
@@ -34,6 +35,7 @@ def _sums(table: str) -> tuple[int, int, int]:
     return total, killed, survived
 
 
+@pytest.mark.extended("exhaustive")
 def test_attack_tests_judge_the_function_after_their_attack() -> None:
     """Several of them switch off checks of one function: each leaves the mutant as it was."""
     attacks = ["tests/scenarios/test_door_attacks.py", "tests/scenarios/test_doors.py"]

@@ -51,7 +51,8 @@ def _six_cut(names):
     return list(pairwise(names))
 
 
-@pytest.mark.parametrize("shape", ["line", pytest.param("mesh_with_six_cut", marks=pytest.mark.extended("processes"))])
+@pytest.mark.extended("processes")
+@pytest.mark.parametrize("shape", ["line", "mesh_with_six_cut"])
 async def test_what_enters_at_one_end_is_final_everywhere(consortium, shape):
     """Seven validators whose messages must be carried by others; a client that knows the last of them only."""
     cluster = consortium(7, params={"timeout_ms": 2_000})

@@ -24,6 +24,7 @@ for line in sys.stdin:
 """
 
 
+@pytest.mark.extended("processes")
 def test_a_run_measures_reports_and_leaves_nothing_behind(tmp_path: Path) -> None:
     """One validator, a closed and an open loop, an external system behind a command; tables, raw data, report."""
     echo, out = tmp_path / "echo.py", tmp_path / "out"

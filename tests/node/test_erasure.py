@@ -118,6 +118,7 @@ class Hospital:
         return str(shown["events"][0]["erase_id"]), letter
 
 
+@pytest.mark.extended("processes")
 async def test_one_record_is_erased_everywhere_and_the_chain_still_verifies(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

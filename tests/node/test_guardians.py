@@ -80,6 +80,7 @@ async def family(consortium: Callable[..., Cluster], tmp_path: Path) -> Family:
     return Family(cluster, folder)
 
 
+@pytest.mark.extended("processes")
 async def test_guardians_recover_a_lost_wallet_and_a_veto_stops_them(family: Family) -> None:
     """F-23, F-24, F-25: two custodians in one command; veto, freeze, delay; the old key is dead, the new consents."""
     first, second = family.cluster.names[:2]

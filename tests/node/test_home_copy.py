@@ -13,6 +13,7 @@ pytestmark = pytest.mark.process
 WITHIN_S = 60.0
 
 
+@pytest.mark.extended("processes")
 async def test_a_lost_machine_comes_back_from_a_backup_and_contradicts_nobody(consortium, tmp_path):
     """P20: the copy knows the votes up to its moment; the node that votes on meanwhile makes it an old one."""
     cluster = consortium(4)

@@ -53,6 +53,7 @@ def lose(root, pid, *numbers):
         store.write_lines(loose_rows(rest) | dict.fromkeys(gone))
 
 
+@pytest.mark.extended("processes")
 async def test_lines_come_back_from_a_backup_a_snapshot_and_archives(tmp_path):
     with region(tmp_path, 1) as (cluster, user, pid, length):
         (name,) = cluster.names
@@ -88,6 +89,7 @@ async def test_lines_come_back_from_a_backup_a_snapshot_and_archives(tmp_path):
         assert drill.returncode == 5 and b"does not accept its account key" in drill.stderr
 
 
+@pytest.mark.extended("processes")
 async def test_a_line_that_is_lost_everywhere_leaves_a_marked_gap(tmp_path):
     with region(tmp_path, 2) as (cluster, user, pid, length):
         first, second = cluster.names

@@ -50,6 +50,7 @@ async def joins(terminal: Terminal, folder: Path, name: str, *made: object) -> P
     return card
 
 
+@pytest.mark.extended("processes")
 async def test_a_fifth_member_joins_and_a_founder_is_removed(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:
@@ -85,6 +86,7 @@ async def test_a_fifth_member_joins_and_a_founder_is_removed(
     await until(reports_its_removal, "the removed founder's start without its key")
 
 
+@pytest.mark.extended("processes")
 async def test_a_burnt_machine_is_replaced(consortium: Callable[..., Cluster], tmp_path: Path) -> None:
     """Its organisation alone decides; the new node has keys of its own and takes the seat."""
     cluster = consortium(4, params={"checkpoint_interval": 2}, keys_apart=True)

@@ -14,6 +14,7 @@ from tests.node.ports import reserved
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended("processes")
 async def test_an_observer_behind_another_one_serves_clients(consortium, tmp_path, exit_stack):
     """The members have no place left, so it follows an observer. Its client's transaction goes the same way to them."""
     cluster = consortium(4, has_records=False)

@@ -44,6 +44,7 @@ async def clinic_without_a_joint_key(consortium: Callable[..., Cluster], folder:
     return Clinic(cluster, Terminal(cluster, folder), folder, patient, physician, "")
 
 
+@pytest.mark.extended("processes")
 async def test_a_chart_is_deposited_and_read_without_a_joint_key(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -12,6 +12,7 @@ STILL_S = 2.0
 WITHIN_S = 15.0
 
 
+@pytest.mark.extended("processes")
 async def test_who_stood_still_votes_again(consortium):
     """It lost its links and patience with a primary that was never away."""
     cluster = consortium(4)

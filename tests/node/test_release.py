@@ -124,6 +124,7 @@ async def hears_all(chart: Chart) -> None:
     await until(heard, "shares from all four")
 
 
+@pytest.mark.extended("processes")
 async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:
@@ -206,6 +207,7 @@ async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(
     assert said[-1] == Code.E_NO_SHARE
 
 
+@pytest.mark.extended("processes")
 async def test_an_operator_begins_and_a_further_key_stands_beside_the_first(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -17,6 +17,7 @@ from tests.node.health import agree, height, hospital, load, reaches, register
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended("processes")
 async def test_a_damaged_state_store_halts_its_node_until_it_is_resynchronised(consortium):
     """P22 with real processes: statuses 1 and 78, a journal that stays, and a vote that counts again at the end."""
     cluster = consortium(4)

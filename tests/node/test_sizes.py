@@ -20,6 +20,7 @@ async def sizes(home: Path) -> dict[tuple[str, str], dict[str, Any]]:
     return {(row["in"], row["part"]): row for row in json.loads(done.stdout)}
 
 
+@pytest.mark.extended("processes")
 async def test_sizes_show_what_fills_the_disk_of_a_running_node(consortium):
     """The ledger's parts add up to its file, the node goes on, and what has settled in the state is shown by kind.
 

@@ -114,6 +114,7 @@ async def relay(listening: Path, to: Path, scope: trio.CancelScope) -> None:
         await trio.serve_listeners(serve, [trio.SocketListener(bound)])
 
 
+@pytest.mark.extended("processes")
 async def test_a_node_cut_off_from_its_signer_alone_makes_way_for_its_spare(consortium):
     """It still reaches the members, and they would keep their links to it."""
     cluster = consortium(4)

@@ -11,6 +11,7 @@ from tests.node.health import agree, height, hospital, load, logged, reaches, re
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended("processes")
 async def test_back_after_a_pruning_without_a_command(consortium):
     """Nobody can give it the blocks any more: it takes the state from the others, opens its stores anew, and votes."""
     cluster = consortium(4)

@@ -96,6 +96,7 @@ def paste(steps: list[Step], folder: Path, environment: dict[str, str]) -> list[
     return transcript.read_text().split(f"{END_OF_STEP}\n")[:-1]
 
 
+@pytest.mark.extended("processes")
 @pytest.mark.process
 @pytest.mark.timeout(DEADLINE_S + 60)
 def test_the_tutorial_prints_what_it_shows(tmp_path):

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.process
 LINE = '{{"device":"bed-1","code":"8867-4","unit":"/min","time":"2026-09-21T14:13:{:02}Z","value":{}}}\n'
 
 
+@pytest.mark.extended("processes")
 async def test_a_sample_from_the_monitor_to_its_proof(consortium: Callable[..., Cluster], tmp_path: Path) -> None:
     """What the gateway has confirmed is there after it was killed."""
     cluster = consortium(4, params={"checkpoint_interval": 2})

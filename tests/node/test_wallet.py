@@ -17,6 +17,7 @@ pytestmark = pytest.mark.process
 PASSPHRASE = "open sesame"
 
 
+@pytest.mark.extended("processes")
 async def test_a_wallet_is_lost_restored_rotated_through_kills_and_used(
     consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -139,7 +139,7 @@ def test_the_campaign_is_large_enough() -> None:
     assert {n for n, _, _ in CHUNKS} == {4, 7}
 
 
-@pytest.mark.parametrize(("seed", "n"), one_in(3, [(3, 4), (17, 4), (28, 4), (5, 7)]))
+@pytest.mark.parametrize(("seed", "n"), one_in(4, [(3, 4), (17, 4), (28, 4), (5, 7)]))
 def test_the_same_seed_gives_the_same_event_log_in_another_process(seed: int, n: int) -> None:
     """Byte for byte, whatever Python's hashes are: every message, crash, partition and clock in order."""
     command = [sys.executable, "-m", "p2pledger", "sim", "replay", str(seed), "--nodes", str(n), "--trace"]

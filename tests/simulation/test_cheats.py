@@ -10,6 +10,7 @@ from p2pledger.health.medicines import contracts as medicines_contracts
 from p2pledger.health.medicines import stock
 from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.cheats import Cheats, Dispensers, LyingGateway, SwitchingSponsor
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -22,11 +23,14 @@ def reached(kind: type[Cheats], profile: str, seed: int) -> Counter[str]:
 
 @pytest.mark.parametrize(
     ("kind", "wanted"),
-    [
-        (Dispensers, {"two at once", "replayed scan", "copy elsewhere"}),
-        (LyingGateway, {"gap", "E_DUP", "E_STATE", "E_NOT_YET", "E_ROLE"}),
-        (SwitchingSponsor, {"design when unblinded", "E_ROLE", "E_STATE"}),
-    ],
+    one_in(
+        3,
+        [
+            (Dispensers, {"two at once", "replayed scan", "copy elsewhere"}),
+            (LyingGateway, {"gap", "E_DUP", "E_STATE", "E_NOT_YET", "E_ROLE"}),
+            (SwitchingSponsor, {"design when unblinded", "E_ROLE", "E_STATE"}),
+        ],
+    ),
 )
 def test_every_cheat_is_tried_and_fails(kind: type[Cheats], wanted: set[str]) -> None:
     worlds = [("calm", 0), ("nasty", 1), ("nasty", 2)]

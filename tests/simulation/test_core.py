@@ -52,7 +52,7 @@ def test_two_tips_of_one_view_stop_nobody(seed: int) -> None:
     run_seed(seed, 4)
 
 
-@pytest.mark.parametrize("n", [1, 2, 3, 5, 6, 8, 9, 10, 13])
+@pytest.mark.parametrize("n", one_in(3, [1, 2, 3, 5, 6, 8, 9, 10, 13]))
 def test_every_size_recovers(n: int) -> None:
     """From one validator to thirteen, f included."""
     for seed in range(6):

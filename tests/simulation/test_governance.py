@@ -22,6 +22,7 @@ from p2pledger.sim.faults import Faults
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from tests.simulation.clinic import Clinic
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -116,7 +117,7 @@ def newcomers(world: World, members: Iterable[int]) -> tuple[CandidateValidator,
 UNKIND = Faults(loss=0.02, partition=0.05, crash=0.0003, skew_ms=50, delay_ms=(1, 30))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", one_in(3, range(3)))
 def test_members_come_and_go_by_votes_amid_faults(seed: int) -> None:
     """Whatever is decided, all follow it, and the chain goes on once the world is kind again."""
     world = World(seed, faults=UNKIND, candidates=3, parameters=PARAMETERS, workload=Members())
@@ -126,6 +127,7 @@ def test_members_come_and_go_by_votes_amid_faults(seed: int) -> None:
     assert world.observer.terms.newest_epoch > 0, "nothing was decided"
 
 
+@pytest.mark.long
 def test_four_members_admit_three_and_remove_three() -> None:
     """F-70: under load, the first primary among those who leave; all nodes end with one state."""
     members = Members()

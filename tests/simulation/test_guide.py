@@ -58,6 +58,7 @@ def test_the_guide_shrinks_the_bug_that_needs_a_crash(tmp_path):
     assert follow(GUIDE.partition("## 1.")[0] + PLANTED_BUGS, tmp_path) == [0, 0]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_guide_finds_and_fixes_a_fault_in_a_deployed_contract(tmp_path):
     assert follow(GUIDE.partition("## 1.")[0] + DEPLOYED, tmp_path) == [0, 1, 0, 0]

@@ -29,7 +29,7 @@ SITUATIONS = {
 """What the worlds of each profile must have met."""
 
 
-@pytest.mark.parametrize("profile", one_in(4, LIVES))
+@pytest.mark.parametrize("profile", one_in(len(LIVES), LIVES))
 def test_everybody_votes_again_after_each_mishap(profile: str) -> None:
     """I9; no fork, no vote against a key's own history, no honest node called a liar."""
     reached: Counter[str] = Counter()

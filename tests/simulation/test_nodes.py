@@ -80,7 +80,7 @@ def test_a_node_survives_power_cuts_at_any_write() -> None:
     assert reached["kill while starting or stopping"] and reached["disk lost unsynced writes"]
 
 
-@pytest.mark.parametrize("aim", one_in(4, AIMS))
+@pytest.mark.parametrize("aim", one_in(len(AIMS), AIMS))
 def test_nodes_killed_around_each_kind_of_write_go_on(aim: str) -> None:
     """Kills aim before the write, right after it and between the sends that follow; views change all the time."""
     hazards = Hazards(aim=aim, kill_aimed=0.25, power_cuts=0.7, disk_fails=0.004)

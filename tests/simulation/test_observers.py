@@ -8,6 +8,7 @@ from p2pledger.sim.adversaries import Adversary, SyncPoisoner
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.members import adopt
 from tests.simulation.observed import Mute, ObservedWorld, Surrounder
+from tests.simulation.sampling import one_in
 from tests.simulation.test_transfers import prune
 
 pytestmark = pytest.mark.slow
@@ -30,7 +31,7 @@ def lives(world: ObservedWorld, seconds: int, churn: float = 0.0) -> None:
         world.run_until(world.now + 1_000)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", one_in(2, range(2)))
 def test_the_chain_cannot_be_hidden(seed: int) -> None:
     """A member and a third of the observers lie, links break, nodes come and go: in the end all honest ones have it."""
     liars: dict[int, Adversary] = {i: LIARS[(i + seed) % 3]() for i in (3, *range(4, 4 + OBSERVERS, 3))}
@@ -45,6 +46,7 @@ def test_the_chain_cannot_be_hidden(seed: int) -> None:
     assert min(world.observer.reached[what] for what in ("source left", "refused")) > 0
 
 
+@pytest.mark.long
 def test_many_observers_cost_a_member_what_its_places_cost() -> None:
     """They serve each other: a member sends each block once per place, and each block comes to each observer once."""
     world = ObservedWorld(0, parameters=PARAMETERS, candidates=24)

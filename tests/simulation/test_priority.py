@@ -82,7 +82,8 @@ def test_the_stories_notice_a_timer_that_ignores_overload(monkeypatch: pytest.Mo
         check_stories(1)
 
 
-@pytest.mark.parametrize("seed", one_in(4, range(1, 5)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 5))
 def test_a_flood_of_urgent_transactions_starves_nobody(seed: int) -> None:
     """One reader sends a thousand emergency requests. Records go on, and another reader's emergency goes first."""
     chain = OverloadedChain(SLOW_MACHINES, seed)

@@ -39,6 +39,7 @@ def test_a_few_ordinary_worlds_keep_every_invariant(seed: int) -> None:
     assert max(run_seed(seed, 4).heights) >= 20
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.attack("T17")
 def test_a_primary_that_builds_good_blocks_on_bad_ones_stops_a_careless_network(without: Without) -> None:

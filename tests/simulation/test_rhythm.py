@@ -111,6 +111,7 @@ def test_nothing_is_lost_if_the_primary_crashes_while_blocks_are_large() -> None
         demand_progress(world)
 
 
+@pytest.mark.long
 def test_across_regions_blocks_grow_until_they_are_full() -> None:
     """Four blocks take one and a half round trips."""
     with scaled_limits(200):

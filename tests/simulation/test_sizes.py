@@ -9,7 +9,7 @@ from tests.simulation.sampling import one_in
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("n", one_in(3, range(1, 11)))
+@pytest.mark.parametrize("n", one_in(6, range(1, 11)))
 def test_small_consortia_survive_the_unkind_network(n: int) -> None:
     """n = 1..10: every fault but liars below four, with liars from four on."""
     for seed in range(2):
@@ -17,7 +17,7 @@ def test_small_consortia_survive_the_unkind_network(n: int) -> None:
         assert max(result.heights) >= 20
 
 
-@pytest.mark.parametrize("n", [13, 25, pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.parametrize("n", one_in(3, [13, 25, 50]))
 def test_large_consortia_agree(n: int) -> None:
     """A transaction handed to each of three nodes is executed everywhere."""
     world = World(n, n)

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from p2pledger.sim.core.standby import run_seed
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +20,7 @@ REACHED = [
 ]
 
 
-@pytest.mark.parametrize(("n", "seeds"), [(4, range(80)), (7, range(8))])
+@pytest.mark.parametrize(("n", "seeds"), one_in(2, [(4, range(80)), (7, range(8))]))
 def test_no_key_signs_two_statements_for_one_place(n: int, seeds: range) -> None:
     """P25: the keys count as honest, also where all have a spare. Where f may fail, whoever speaks makes progress."""
     reached: Counter[str] = Counter()

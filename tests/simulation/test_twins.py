@@ -10,6 +10,7 @@ import pytest
 
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.twins import Round, Scenario, count, draw, enumerate_scenarios, partitions, run_scenario
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -34,12 +35,13 @@ def test_all_arrangements_of_one_view_agree_and_recover() -> None:
         run_scenario(scenario)
 
 
+@pytest.mark.long
 def test_every_ninth_arrangement_of_two_views_agrees_and_recovers() -> None:
     for scenario in itertools.islice(enumerate_scenarios(4, 1, 2), 0, None, 9):
         run_scenario(scenario)
 
 
-@pytest.mark.parametrize(("n", "seeds"), [(4, range(300)), (5, range(40)), (7, range(25))])
+@pytest.mark.parametrize(("n", "seeds"), one_in(3, [(4, range(300)), (5, range(40)), (7, range(25))]))
 def test_drawn_scenarios_agree_and_recover(n: int, seeds: range) -> None:
     """Two to eight views; at seven validators two of them have two copies."""
     height = max(run_scenario(draw(seed, n)).height for seed in seeds)

@@ -13,7 +13,7 @@ import pytest
 from p2pledger.node.genesis.ceremony import create_consortium
 from tests.system.consortium import sh
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.extended("package"), pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
 UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service", "p2pledger-adt.service")

@@ -387,7 +387,9 @@ for number, step in enumerate(here.carry_out(asked, hospital, here.WHO, here.NOW
 """
 
 
-@pytest.mark.parametrize("stop", range(1, STEPS + 1))
+@pytest.mark.parametrize(
+    "stop", [pytest.param(n, marks=pytest.mark.extended("exhaustive")) if n % 3 else n for n in range(1, STEPS + 1)]
+)
 def test_killed_after_each_step_it_ends_in_the_same(case: Case, tmp_path: Path, stop: int) -> None:
     """A real process, a real SIGKILL; run again, the record is gone and nothing else is."""
     hospital = case.hospital

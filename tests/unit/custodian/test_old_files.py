@@ -110,6 +110,7 @@ def import_until_killed(folder, step):
         os._exit(1)
 
 
+@pytest.mark.extended("exhaustive")
 @pytest.mark.slow
 def test_an_import_that_is_killed_at_any_step_loses_nothing(chain, tmp_path):
     card = card_in(unpack(tmp_path / "warm"))

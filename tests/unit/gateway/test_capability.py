@@ -64,6 +64,7 @@ def stated(answer: httpx2.Response) -> dict[str, dict[str, Any]]:
     return {one["type"]: one for one in answer.json()["rest"][0]["resource"]}
 
 
+@pytest.mark.extended("exhaustive")
 async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) -> None:
     """Of each type, with all search parameters at once that the sample server can evaluate."""
     place.patient("ann")

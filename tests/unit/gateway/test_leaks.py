@@ -120,7 +120,10 @@ def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
 @pytest.mark.timeout(1_200)  # It needs a minute of CPU time, which a busy machine can stretch tenfold.
 @pytest.mark.parametrize(
     "leases",
-    [DEFAULT_LEASES, pytest.param(NO_LEASES, marks=pytest.mark.extended("hospital"))],
+    [
+        pytest.param(DEFAULT_LEASES, marks=pytest.mark.extended("exhaustive")),
+        pytest.param(NO_LEASES, marks=pytest.mark.extended("hospital")),
+    ],
     ids=["leases", "no-leases"],
 )
 async def test_hidden_records_leave_no_trace_in_any_interaction(

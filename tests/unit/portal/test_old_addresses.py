@@ -91,6 +91,7 @@ def import_until_line(home, number):
     book_in(home)
 
 
+@pytest.mark.extended("exhaustive")
 @pytest.mark.slow
 def test_a_kill_at_any_line_loses_nothing_and_leaves_no_copy(tmp_path):
     book_in(tmp_path)  # The children inherit what this loads.

@@ -128,6 +128,7 @@ async def test_a_changed_byte_in_any_file_is_found(ward: Ward, chain: bytes, tmp
     assert verdict(folder, chain) is not None
 
 
+@pytest.mark.extended("exhaustive")
 async def test_a_liar_that_makes_the_sums_anew_is_found(ward: Ward, chain: bytes, tmp_path: Path) -> None:
     """Bytes of records, of the proofs and of the log lead to the genesis, or to nothing."""
     folder = await exported(ward, tmp_path)
