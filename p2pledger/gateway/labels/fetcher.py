@@ -34,7 +34,7 @@ from p2pledger.gateway.upstream.client import (
 )
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.gateway.upstream.reverse_searches import can_omit_patient, own_referrers
+from p2pledger.gateway.upstream.reverse_searches import ReverseSearch
 from p2pledger.gateway.upstream.scans import Scan
 from p2pledger.http.errors import TOO_MANY, Fault, RequestError
 from p2pledger.http.turns import Turn
@@ -382,10 +382,8 @@ class Fetcher:
                 listed = await in_bundle(kind, self._patient, partial(lists_of, upstream, kind))
                 if listed is not None:
                     return listed
-            if await self._should_omit_patient(kind, filters):
-                own = await own_referrers(upstream, kind, filters[0], self._patient)
-                if own is not None:
-                    return own
+            if (own := await self._find_without_patient(kind, filters)) is not None:
+                return own
             try:
                 return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
             except TooManyRecords as failure:
@@ -407,11 +405,13 @@ class Fetcher:
         new = [item for item in result.items if not item.has_derived(referrals)]
         return await compute(partial(Found.of, result.items, may_be_shared=not result.warnings), new)
 
-    async def _should_omit_patient(self, kind: str, filters: Filters) -> bool:
-        """Return whether this is a search for the referrers of several records, which is faster without the patient."""
-        if len(filters) != 1 or filters[0][0] not in _REVERSE_PARAMETERS or "," not in filters[0][1]:
-            return False
-        return await can_omit_patient(self._upstream, kind, filters[0], (self._deadline - trio.current_time()) / 2)
+    async def _find_without_patient(self, kind: str, filters: Filters) -> UpstreamResult | None:
+        """Try a faster way if this is a search for the referrers of several records."""
+        parameter, targets = filters[0] if len(filters) == 1 else ("", "")
+        if parameter not in _REVERSE_PARAMETERS or "," not in targets:
+            return None
+        search = ReverseSearch(self._upstream, kind, parameter, self._patient)
+        return await search.find(targets, probe_s=(self._deadline - trio.current_time()) / 2)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | Fault:
         async with Turn(self._slots):

@@ -31,7 +31,6 @@ from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.search.type_filters import for_type
-from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.upstream.notices import (
     WITHHELD,
     Notice,
@@ -219,7 +218,10 @@ class Upstream:
         default_factory=lambda: TTLCache(256, _STATEMENT_S)
     )
     """By type and parameter, whether the server has been seen to search without a patient (`reverse_searches.py`)."""
-    probes: SingleFlight = field(default_factory=SingleFlight)
+    controls: TTLCache[Hashable, dict[str, str]] = field(
+        default_factory=lambda: TTLCache(_LONG_LISTS_MAX, _LONG_LIST_S)
+    )
+    """By patient and type, a value for each reference parameter with which such a search must find something."""
     long_lists: TTLCache[Hashable, int] = field(default_factory=lambda: TTLCache(_LONG_LISTS_MAX, _LONG_LIST_S))
     """The lookups for labels that have lately found too much, each with a number of results that it exceeds."""
 

@@ -373,7 +373,7 @@ async def test_the_requests_for_a_result_do_not_grow_with_the_chart() -> None:
         server = ChartServer(*pulses(count), report)
         assert await server.labels("Observation/pulse-7", "Observation/pulse-8") == {"pulse-7": HIV, "pulse-8": NORMAL}
         costs.append(len(server.asked))
-    assert costs == [5 + 6, 5 + 6], "a new client also probes each of the three reverse searches twice"
+    assert costs == [6, 6], "two lists, a sample for controls, and three reverse searches"
 
 
 @pytest.mark.slow

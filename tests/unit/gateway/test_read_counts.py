@@ -82,19 +82,26 @@ def changed(bundle, **members):
 WITHOUT_PATIENT = {
     "answers": changed,
     "refuses": lambda _: httpx2.Response(403),
-    "finds nothing": lambda bundle: changed(bundle, entry=[], link=[]),
+    "leaves Ann out": lambda bundle: changed(
+        bundle, entry=[x for x in bundle.get("entry", ()) if "/ann" not in str(x)]
+    ),
     "fails on Ben's record": lambda bundle: httpx2.Response(500) if "Patient/ben" in str(bundle) else changed(bundle),
     "labels the Bundle": lambda bundle: changed(bundle, meta=marked("PSY")),
 }
 """What a server may make of the right answer to a search that names no patient."""
 
 
+@pytest.mark.parametrize("other", ["nobody", "ben", "twin"])
 @pytest.mark.parametrize("behaviour", WITHOUT_PATIENT)
-async def test_reports_are_found_without_naming_the_patient_and_only_hers_pass_labels_on(behaviour):
-    reports = [*(report(at, 0) for at in range(11)), report("own", 1, **HIV), report("other", 2, "Patient/ben", **HIV)]
+async def test_reports_are_found_without_naming_the_patient_and_only_hers_pass_labels_on(behaviour, other):
+    """The server has merged the twin into Ann. Ben is somebody else."""
+    reports = [*(report(at, 0) for at in range(11)), report("own", 1, **HIV)]
+    reports.append(report("other", "unrelated" if other == "nobody" else 2, f"Patient/{other}", **HIV))
     server = IndexedServer([*(observation(str(at), **ANN) for at in range(3)), *reports])
 
     async def answer(request):
+        if "patient" in request.url.params:
+            request.url = request.url.copy_set_param("patient", "ann,twin")
         response = await httpx2.ASGITransport(server.app()).handle_async_request(request)
         await response.aread()
         return (changed if "patient" in request.url.params else WITHOUT_PATIENT[behaviour])(response.json())
@@ -105,9 +112,14 @@ async def test_reports_are_found_without_naming_the_patient_and_only_hers_pass_l
         for _ in range(2):
             server.asked.clear()
             lookup = await Labeller(upstream, LabellingPolicy(), inf, 10).begin("ann", items, "TREAT")
-            assert await lookup.complete(range(3)) == [("N",), ("HIV", "r"), ("N",)]
+            assert await lookup.complete(range(3)) == [
+                ("N",),
+                ("HIV", "r"),
+                ("HIV", "r") if other == "twin" else ("N",),
+            ]
     asked = [one.partition("=")[0] for one in server.asked if one.startswith("/DiagnosticReport")]
-    assert (asked == ["/DiagnosticReport?result"]) == (behaviour == "answers")
+    if (behaviour, other) == ("answers", "nobody"):
+        assert asked == ["/DiagnosticReport?result"]
 
 
 async def test_a_read_by_id_scans_a_long_chart_once_if_the_server_has_no_reverse_searches():
