@@ -21,6 +21,7 @@ from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, 
 from p2pledger.custodian.emergency.old_folder import CAPSULES, conflicts_in, import_folder, keep_conflicts
 from p2pledger.custodian.machines import machine_id
 from p2pledger.custodian.service.database import Tables, tables_beside
+from p2pledger.custodian.service.spool import is_written_soon
 from p2pledger.health import state_keys
 from p2pledger.health.access.emergency import (
     ANCHOR_WITHIN_MS,
@@ -200,7 +201,7 @@ class EmergencyStore:
         return capsule
 
     def _sequence_in_use(self) -> tuple[Journal, bytes]:
-        if not self._tables.is_on_copy:
+        if not (self._tables.is_on_copy or (self._has_sequences() and self._is_file_locked())):
             return self._shared, ORGANISATION
         if not self._has_sequences():
             raise Rejected(
@@ -212,6 +213,15 @@ class EmergencyStore:
             if (own := rows.get(_OWN, b"")) is None:
                 rows.put(_OWN, {b"": (own := secrets.token_bytes(16))})
         return self._local, sha256(own + machine_id(self._tables))[:16]
+
+    def _is_file_locked(self) -> bool:
+        """Try the write lock with an empty transaction. A real entry that was given up on could still be committed."""
+
+        def take_lock() -> None:
+            with self._tables.transaction():
+                pass
+
+        return not (self._tables.is_shared or is_written_soon(take_lock))
 
     def content(self, pid: bytes) -> bytes:
         """Decrypt an emergency summary for an access that the chain allowed, which needs no journal entry.

@@ -24,11 +24,17 @@ WAIT_S = 2.0
 
 def write_or_spool(tables: Tables, kind: Kind, item: bytes, write: Writer) -> None:
     """Durably keep an item: by `write`, or in the spool if that fails or is slow. A slow write may still succeed."""
+    if not is_written_soon(partial(write, item)):
+        tables.local.queue(kind).append([item])
+
+
+def is_written_soon(write: Callable[[], None]) -> bool:
+    """Start a write, and return whether the database has accepted it within `WAIT_S`."""
     written = Future[None]()
 
     def attempt() -> None:
         try:
-            write(item)
+            write()
             written.set_result(None)
         except Exception as error:
             written.set_exception(error)
@@ -38,7 +44,8 @@ def write_or_spool(tables: Tables, kind: Kind, item: bytes, write: Writer) -> No
     try:
         written.result(WAIT_S)
     except (DatabaseError, TimeoutError):
-        tables.local.queue(kind).append([item])
+        return False
+    return True
 
 
 def drain(tables: Tables, kind: Kind, write: Writer) -> None:

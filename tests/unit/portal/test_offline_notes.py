@@ -1,6 +1,8 @@
 """A doctor opens a patient's emergency note in the console, also while the database is down."""
 
+import sqlite3
 import time
+from contextlib import closing
 from types import SimpleNamespace
 
 import msgspec
@@ -9,6 +11,7 @@ import trio
 from starlette.applications import Starlette
 
 from p2pledger.custodian.emergency.store import CAPSULES
+from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.custodian.service.staff_searches import StaffSearches
 from p2pledger.health.access.emergency import OfflineOpening, sign_opening
@@ -89,6 +92,19 @@ async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number
 
         assert await open_note(consoles, consoles.routes, browser, device, pid, overtake) == NOTE
         assert [one.number for one in other.openings()] == [1, 2]
+
+
+@pytest.mark.slow
+async def test_a_note_opens_in_the_machines_own_sequence_while_the_file_is_locked(tmp_path, monkeypatch):
+    monkeypatch.setattr(spool, "WAIT_S", 0.01)
+    async with consoles_in(tmp_path, rules=4) as consoles:
+        (browser, device, pid), store = await doctor_and_patient(consoles), consoles.routes.requests.notes.store
+        with closing(sqlite3.connect(consoles.place.home.layout.office_tables)) as other:
+            other.execute("BEGIN IMMEDIATE")
+            assert await open_note(consoles, consoles.routes, browser, device, pid) == NOTE
+        assert await store.anchor(consoles.routes.sessions.employer.ledger()) == 1
+        assert [(bool(one.sequence), one.is_anchored) for one in store.listed()] == [(True, True)]
+        assert not spool.waiting(consoles.place.tables)
 
 
 @pytest.mark.system
