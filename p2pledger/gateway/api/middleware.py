@@ -25,6 +25,7 @@ from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.trail import STORE_SWITCHED
 from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_FOUND, TOO_SLOW, fault_of
 from p2pledger.gateway.hints import sharing_hints
+from p2pledger.gateway.time_budgets import sharing_budgets
 from p2pledger.gateway.time_limits import time_limit
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
@@ -91,7 +92,7 @@ class Middleware:
                 if (media_type := media_type_for(request, other_formats)) is None:
                     raise RequestError(NO_FORMAT)
                 async with sharing_hints():
-                    with time_limit(limit_s) as timeout:
+                    with time_limit(limit_s) as timeout, sharing_budgets():
                         reply = await _repeated_after_switch(handler, request)
                 if not timeout.cancelled_caught:  # A write has happened by now, so the time limit no longer applies.
                     return await compressed(request, await formatted(request, reply, media_type))

@@ -24,7 +24,7 @@ from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
-from p2pledger.gateway.time_limits import fail_after_limit
+from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -111,7 +111,11 @@ class ChartSource:
         # A vault needs its time to turn to a failover replica, and an emergency waits for everything.
         gets_full_time = self.base is None or self.aliases is None or search.query.named_purpose == "BTG"
         try:
-            with fail_after_limit(self.timeout_s) if gets_full_time else self._patience.waiting(self.timeout_s):
+            with (
+                waiting_for(self._patience, self.timeout_s)
+                if gets_full_time
+                else self._patience.waiting(self.timeout_s)
+            ):
                 is_settled = self.links is None or await self.links.ask_source(search.query, search.patient)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
             doubts = [] if is_settled else await self._compare_record(search)

@@ -6,6 +6,8 @@ from math import inf
 
 import trio
 
+from p2pledger.gateway.time_budgets import waiting_for
+
 SHORT_WAIT_S, SUSPECT_S = 2.0, 30.0
 
 
@@ -20,7 +22,7 @@ class Patience:
         """Limit the time of a search. Raises trio.TooSlowError."""
         is_suspect = trio.current_time() < self._suspect_until_s
         try:
-            with trio.fail_after(min(timeout_s, SHORT_WAIT_S) if is_suspect else timeout_s):
+            with waiting_for(self, min(timeout_s, SHORT_WAIT_S) if is_suspect else timeout_s):
                 yield
         except trio.TooSlowError:
             if not is_suspect:  # A source that is merely slow must get its full time again.

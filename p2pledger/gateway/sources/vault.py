@@ -73,7 +73,7 @@ from p2pledger.gateway.sources.vault_sessions import (
     served_part,
     version_id,
 )
-from p2pledger.gateway.time_limits import fail_after_limit
+from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent import proxies
 from p2pledger.health.records.commitments import FHIR_JSON
@@ -605,7 +605,7 @@ class VaultReader:
 
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
-                with fail_after_limit(vault.timeout_s):
+                with waiting_for(vault.custodian.organisation, vault.timeout_s):
                     if pid is None and vault.links is not None:
                         await vault.links.ask_source(query, patient)
                     if pid is not None:

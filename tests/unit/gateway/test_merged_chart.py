@@ -5,9 +5,12 @@ from typing import Any
 
 import httpx2
 import pytest
+import trio
 
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.gateway import wiring
 from p2pledger.gateway.federation import exchange
+from p2pledger.gateway.sources.remote import RemoteGatewayReader
 from p2pledger.http.errors import RequestError
 from p2pledger.http.federation_wire import PATH
 from p2pledger.primitives.errors import Code
@@ -141,6 +144,21 @@ async def test_a_source_that_fails_is_named_on_every_page(
     second = await following(lake, first)
     pages = [(matches(one), warnings(one)) for one in (first, second, interrupted) if one is not None]
     assert pages == [(["2"], missing), (["1"], missing), (["1"], missing)]
+
+
+async def test_a_summary_waits_for_a_hanging_hospital_only_once(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    asked = []
+
+    async def hang(*search: object) -> None:
+        asked.append(search)
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(wiring, "_OTHERS_SHARE", 0.001)
+    monkeypatch.setattr(RemoteGatewayReader, "search", hang)
+    async with lakeside(place) as lake:
+        fill(place, lake)
+        summary = (await lake.get("Patient/ann/$summary")).text
+    assert len(asked) == 1 and "Records of City may be missing" in summary and "could not be retrieved" not in summary
 
 
 async def test_a_closed_chart_at_the_other_hospital_looks_like_none(
