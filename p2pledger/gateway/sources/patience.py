@@ -20,12 +20,14 @@ class Patience:
     @contextmanager
     def waiting(self, timeout_s: float) -> Iterator[None]:
         """Limit the time of a search. Raises trio.TooSlowError."""
-        is_suspect = trio.current_time() < self._suspect_until_s
+        began_s = trio.current_time()
+        is_suspect = began_s < self._suspect_until_s
         try:
             with waiting_for(self, min(timeout_s, SHORT_WAIT_S) if is_suspect else timeout_s):
                 yield
         except trio.TooSlowError:
-            if not is_suspect:  # A source that is merely slow must get its full time again.
+            # A source that has missed only a shortened limit may be merely slow, and must get its full time again.
+            if not is_suspect and trio.current_time() >= began_s + timeout_s:
                 self._suspect_until_s = trio.current_time() + SUSPECT_S
             raise
         self._suspect_until_s = -inf

@@ -6,6 +6,7 @@ from math import inf
 import pytest
 import trio
 
+from p2pledger.gateway.sources.patience import Patience
 from p2pledger.gateway.time_budgets import sharing_budgets, waiting_for
 from p2pledger.gateway.time_limits import allow_time_for
 
@@ -24,6 +25,16 @@ async def test_the_searches_of_a_request_share_each_sources_limit(autojump_clock
         await search(answers := [], "slow", search_s, records)
         await search(answers, "quick", 0)
     assert (answers.count("slow"), trio.current_time()) == expected and answers.count("quick") == 8
+
+
+async def test_a_source_that_has_used_up_one_requests_time_gets_all_of_the_next(autojump_clock):
+    patience = Patience()
+    with sharing_budgets(), pytest.raises(trio.TooSlowError):
+        for _ in range(8):
+            with patience.waiting(7):
+                await trio.sleep(3)
+    with patience.waiting(7):
+        await trio.sleep(3)
 
 
 async def test_a_task_that_outlives_its_request_has_the_whole_limit_each_time(autojump_clock):
