@@ -27,6 +27,8 @@ from p2pledger.store.keys import StoreKeys
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import PersonKeys
 
+_Names = tuple[list[bytes], tuple[ConsentCard, ...]]
+
 
 @dataclass(frozen=True, slots=True)
 class LastKnownState:
@@ -37,10 +39,14 @@ class LastKnownState:
     tables: Tables
 
     def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int) -> bool:
-        """Raise Rejected if the newest copy forbids an opening. Return False if the patient's choice is unknown."""
+        """Raise Rejected if the newest copy forbids an opening. Return False if the patient's choice is unknown.
+
+        A damaged copy is skipped. A failure of the custodian's store raises StoreError, so that it cannot lift a ban.
+        """
+        names = self.tables.read_despite_outage(partial(self._names, pid))
         for path in self._newest_first():
             with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
-                return self._check(CopiedState(file), pid, person, now_ms)
+                return self._check(CopiedState(file), pid, names, person, now_ms)
         return False
 
     def _newest_first(self) -> list[Path]:
@@ -51,7 +57,7 @@ class LastKnownState:
                     heights[path] = file.progress.height
         return sorted(heights, key=heights.__getitem__, reverse=True)
 
-    def _check(self, state: StateView, pid: bytes, person: PersonKeys, now_ms: int) -> bool:
+    def _check(self, state: StateView, pid: bytes, names: _Names, person: PersonKeys, now_ms: int) -> bool:
         found = reader_with_key(person.account, now_ms, state)
         if found is Code.E_SUSPENDED:
             raise Rejected(Code.E_SUSPENDED, "you or your organisation are suspended, so you cannot open a summary")
@@ -59,7 +65,7 @@ class LastKnownState:
             return False
         roles, groups = ((), ()) if isinstance(found, Code) else (found.roles, found.groups)
         reader = Reader(person.did, person.organisation, roles, groups, may_break_glass=True)
-        unconfirmed, cards = self.tables.read_despite_outage(partial(self._names, pid))
+        unconfirmed, cards = names
         rule = hospital_rule(consents_in(state, pid, unconfirmed, now_ms), ())
         setting = EvaluationContext(parameters.of(state).default_policy, now_ms, is_deceased=False)
         terms, index = RequestTerms(person.organisation, "BTG", now_ms), unknown_record(pid, custodian)
@@ -68,7 +74,7 @@ class LastKnownState:
             raise Rejected(Code.E_BTG_FORBIDDEN, "the patient has not allowed you emergency access")
         return True
 
-    def _names(self, pid: bytes) -> tuple[list[bytes], tuple[ConsentCard, ...]]:
+    def _names(self, pid: bytes) -> _Names:
         """Return the other identities whose restrictions hold for a patient, and her consent cards."""
         with self.tables.reading() as rows:
             unconfirmed = ReviewRows(rows).binding(pid)

@@ -331,6 +331,9 @@ async def test_the_last_resort_obeys_a_ban_and_a_suspension_in_a_stopped_service
     (root / FOLDER / "damaged.db").write_bytes(b"x" * 4096)
     assert [answer(one, doctor) for one in (ann, ben, guest)] == [Code.E_BTG_FORBIDDEN, True, False]
     assert answer(ben, suspended) is Code.E_SUSPENDED
+    (root / "office.db").write_bytes(b"x" * 4096)
+    with pytest.raises(StoreError):
+        answer(ann, doctor)
 
 
 def test_a_recorded_file_of_format_1_opens(tmp_path):
