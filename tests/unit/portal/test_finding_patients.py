@@ -65,10 +65,12 @@ async def test_the_consoles_find_patients_whom_no_gateway_has_seen(tmp_path):
         assert (await operator.post("/staff/doctor")).json() == {}
         object.__setattr__(gateway, "base", f"http://127.0.0.1:{await free_port()}")
         assert "does not answer" in (await operator.post("/staff/doctor")).json()["findings"][0]["reason"]
-
-        object.__setattr__(gateway, "base", place.url)  # This one refuses the consoles.
         assert (await desk("8"))["pid"] == roth["pid"]
         assert (await call(*clerk, "desk/enrol", patient="10")).status_code == 503
+
+        object.__setattr__(gateway, "base", place.url)  # This one only enrols for the consoles, and shows them nothing.
+        place.behind.put(person("12", id="twelve"))
+        assert (await desk("12"))["pid"] == (await desk("twelve"))["pid"] is not None
         chart = (await search("8", "BTG", "unconscious"))["exact"]
         assert (chart["pid"], chart["gateway"]) == (roth["pid"], "silent")
         assert (await search("10", "BTG", "unconscious"))["isGatewaySilent"]
