@@ -85,7 +85,7 @@ async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the
     """They may have left and returned meanwhile, and the chain would deny their accesses until it has resumed them."""
     monkeypatch.setattr(sender, "SEND_AGAIN_S", 0)
     journal, custodian, ledger = SteppedJournal(tmp_path), Custodian(), Ledger()
-    parts: tuple[Any, ...] = custodian, ledger, journal, SimpleNamespace(is_degraded=False)
+    parts: tuple[Any, ...] = custodian, ledger, journal, SimpleNamespace(is_degraded=False, wait_to_send=trio.sleep)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sender.send_always, *parts)
         await journal.keep([access(2)])

@@ -7,6 +7,7 @@ import trio
 
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_readers import StaffReaders
 from p2pledger.health.identity.credentials import CredentialRevoke
@@ -173,3 +174,12 @@ def test_an_access_to_a_vault_ends_when_its_readers_new_role_waits_for_a_quorum(
     steps = _SEARCH, Fail("quorum"), Employ("dr-weber", Employee("nurse")), Wait(5), replace(_SEARCH, query=flags)
     unknown = replace(_SEARCH, query=Search("Flag", "nobody"))
     assert [one.status for one in play(Case(start, (*steps, unknown))).exchanges] == [200, 503, 503]
+
+
+def test_a_refused_search_does_not_wait_for_the_line_of_an_equal_refusal_by_id(monkeypatch):
+    monkeypatch.setattr(sender, "SEND_AGAIN_S", 5)
+    read = replace(_SEARCH, query=Read(_RESULTS[0].name))
+    played = play(Case(_START, (Grant(Consent(1, "ann", "objection")), Wait(1.05), read, _SEARCH, Wait(6))))
+    (line,) = played.lines["ann"]
+    assert [one.status for one in played.exchanges] == [404, 403]
+    assert not line.is_allowed and line.time_s <= played.exchanges[1].end_s

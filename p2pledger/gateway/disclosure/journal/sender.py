@@ -6,7 +6,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 import structlog
-import trio
 
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import shown_in_outage_ms
@@ -44,7 +43,7 @@ async def send_always(
     """Send what the journal holds, whenever no other process is doing so, until cancelled."""
     known = set[AccountKey]()
     while True:
-        await trio.sleep(SEND_AGAIN_S)
+        await decisions.wait_to_send(SEND_AGAIN_S)
         try:
             await journal.drain_spool()
             if await journal.has_any():
