@@ -10,6 +10,7 @@ import trio
 
 from p2pledger.chain.transaction import parse
 from p2pledger.client.drafts import Draft
+from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
 from p2pledger.gateway.people.staff_keys import StaffKeys
@@ -85,7 +86,7 @@ async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the
     """They may have left and returned meanwhile, and the chain would deny their accesses until it has resumed them."""
     monkeypatch.setattr(sender, "SEND_AGAIN_S", 0)
     journal, custodian, ledger = SteppedJournal(tmp_path), Custodian(), Ledger()
-    parts: tuple[Any, ...] = custodian, ledger, journal, SimpleNamespace(is_degraded=False, wait_to_send=trio.sleep)
+    parts: tuple[Any, ...] = custodian, ledger, journal, Decisions(None, journal, None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sender.send_always, *parts)
         await journal.keep([access(2)])
@@ -105,6 +106,47 @@ async def test_a_reader_who_was_registered_in_one_outage_is_checked_again_in_the
         await journal.run_round()
         assert ledger.nonces == [2, 3]
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("written_s", "unlocked_s", "repeated_s", "sent_s"),
+    [(0, 0, 10, 10), (20, 0, 10, 20), (0, 20, 10, 20), (0, 110, 120, 120), (0, 0, 120, 100)],
+    ids=["waiting", "being written", "another process's turn", "after a missed round", "already sent"],
+)
+async def test_a_denial_on_which_a_refusal_relies_is_sent_as_soon_as_it_can_be(
+    tmp_path, monkeypatch, autojump_clock, written_s, unlocked_s, repeated_s, sent_s
+):
+    journal, waiting, sent = Journal(stores_in(tmp_path)), [], []
+    decisions = Decisions(None, journal, None)
+    requester = SimpleNamespace(keys=READER, purpose="TREAT", reason=None, colleague=None)
+    denial = SimpleNamespace(should_allow=False, cause="objection", operation=SimpleNamespace(pid=PID, labels=()))
+
+    async def write(_, denials):
+        await trio.sleep(written_s)
+        waiting.extend(denials)
+
+    async def has_any():
+        return bool(waiting)
+
+    async def send(*_):
+        sent.append(int(trio.current_time()))
+        return bool(waiting.pop())
+
+    async def take_turn():
+        async with Journal(stores_in(tmp_path)).turn():
+            await trio.sleep(unlocked_s)
+
+    decisions._defer, journal.has_any = write, has_any
+    monkeypatch.setattr(sender, "send_once", send)
+    monkeypatch.setattr(sender, "SEND_AGAIN_S", 100)
+    with trio.move_on_after(300):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sender.send_always, None, None, journal, decisions)
+            nursery.start_soon(take_turn)
+            nursery.start_soon(decisions.log_denials_later, requester, [denial])
+            await trio.sleep(repeated_s)
+            assert (await decisions.decide(requester, [denial])).is_repeated
+    assert sent == [sent_s]
 
 
 async def test_a_reader_is_checked_again_although_the_journal_has_never_been_empty(tmp_path: Path) -> None:

@@ -21,10 +21,11 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.store.errors import LockBusy
 from p2pledger.wallet.consents import decision_of
 
 SEND_AGAIN_S = 1.0
+_TURN_S = 0.25
+"""How long an urgent round waits for another process's turn before it starts again."""
 _BATCH_SIZE = 256
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
@@ -43,20 +44,19 @@ async def send_always(
     """Send what the journal holds, whenever no other process is doing so, until cancelled."""
     known = set[AccountKey]()
     while True:
-        await decisions.wait_to_send(SEND_AGAIN_S)
         try:
-            await journal.drain_spool()
-            if await journal.has_any():
-                async with journal.turn():
-                    decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
-                continue
-            known.clear()
-            if decisions.is_degraded:
-                with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
-                    await ledger.status()
-                    decisions.is_degraded = False
-        except LockBusy:
-            pass
+            async with decisions.next_round(SEND_AGAIN_S) as is_urgent:
+                await journal.drain_spool()
+                if await journal.has_any():
+                    async with journal.turn(_TURN_S if is_urgent else 0):
+                        is_answered = await send_once(custodian, ledger, journal, known, decisions, reports)
+                        decisions.is_degraded = not is_answered
+                    continue
+                known.clear()
+                if decisions.is_degraded:
+                    with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
+                        await ledger.status()
+                        decisions.is_degraded = False
         except (P2PLedgerError, RequestError) as error:
             _log.warning("journal_not_sent", waiting=await journal.shown_if_known(), exc_info=error)
 

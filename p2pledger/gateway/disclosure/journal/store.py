@@ -86,9 +86,9 @@ class Journal:
         return await self._stores.run(self._stores.current, _has_any)
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def turn(self, wait_s: float = 0) -> AsyncIterator[None]:
         """Be the only process that sends from the current store, so that nonces arrive in order. Raise LockBusy."""
-        async with self._stores.current.locks.hold(_SENDING, wait_s=0):
+        async with self._stores.current.locks.hold(_SENDING, wait_s=wait_s):
             yield
 
     async def backlog(self) -> "Backlog":
