@@ -130,8 +130,11 @@ from p2pledger.vault.judge_wire import (
     GetListedReader,
     JudgeAnswer,
     JudgeRequest,
+    LinksPreview,
     ListedReader,
+    PreviewLinks,
     ProxyFound,
+    ServerPatients,
 )
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.search_wire import (
@@ -537,6 +540,11 @@ class CustodianClient:
         """Return a patient's consent cards and unconfirmed merges, or None if the service is too old for that."""
         return await self._ask_if_supported(GetChartNames(patient), ChartNames)
 
+    async def preview_links(self, pid: bytes, found: ServerPatients) -> Sequence[bytes] | None:
+        """Return whose restrictions these Patients bring to a patient, or None if the service is too old for that."""
+        reply = await self._ask_if_supported(PreviewLinks(Bytes16(pid), found), LinksPreview)
+        return None if reply is None else reply.unconfirmed
+
     async def proxy(self, pid: bytes, account: AccountKey) -> ProxyFound | None:
         """Look up a key that claims to read for a patient. Return None if the service is too old for that."""
         return await self._ask_if_supported(FindProxy(Bytes16(pid), account), ProxyFound)
@@ -671,6 +679,8 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
+    if isinstance(request, PreviewLinks):
+        return 5
     if isinstance(request, SearchRequest | ListDoubts):
         return 4
     if isinstance(request, JudgeRequest):

@@ -14,28 +14,29 @@ from p2pledger.custodian.people.gateway_addresses import gateway_bases
 from p2pledger.custodian.people.naming import gateway_name
 from p2pledger.custodian.people.naming_record import Naming
 from p2pledger.custodian.service.database import Tables, custodian_of, office_location, open_tables
+from p2pledger.custodian.service.emergency_summaries import FoundLinks
 from p2pledger.custodian.upkeep import emergency_store
 from p2pledger.hospital.derived import overlay_base
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
+from p2pledger.primitives.errors import ConfigError, StoreError
 
 _DANGER = "emergency notes may open despite the ban of a duplicate that only its FHIR server knows"
 
 
-async def follow_links(home: Home, tables: Tables, account: SigningKey, pid: bytes, now_ms: int) -> None:
-    """Have the home's gateways, if it has any, report a patient's merges to the vault service. Raises Unavailable."""
+async def follow_links(home: Home, tables: Tables, account: SigningKey, pid: bytes, now_ms: int) -> FoundLinks:
+    """Have the home's gateways, if it has any, look for a patient's merges. Raises StoreError or Unavailable."""
     try:
         if not (bases := await gateway_bases(tables, overlay_base(home.config))):
-            return
+            return FoundLinks()
         from p2pledger.http.outgoing import load_outgoing
         from p2pledger.portal.gateway_enrolment import GatewayEnrolment
 
         outgoing = load_outgoing(home.config.outgoing, home.layout.root)
     except (ImportError, ConfigError, StoreError) as error:  # The gateway's libraries are optional.
-        raise Unavailable(f"the FHIR gateway cannot be asked from this machine: {error}") from error
-    enrolment = GatewayEnrolment(home.founding.chain, home.card.organisation, account)
-    await enrolment.follow_links(bases, outgoing, pid, now_ms)
+        return FoundLinks(failure=f"the FHIR gateway cannot be asked from this machine: {error}")
+    enrolment = GatewayEnrolment(home.founding.chain, custodian_of(home), account, tables)
+    return await enrolment.follow_links(bases, outgoing, pid, now_ms)
 
 
 async def check_merge_links(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
@@ -46,11 +47,9 @@ async def check_merge_links(home: Home, _ledger: LedgerClient | None, now_ms: in
             return health
         if await gateway_bases(tables, overlay_base(home.config)):
             account = await trio.to_thread.run_sync(current_account, home, abandon_on_cancel=True)
-            try:
-                await follow_links(home, tables, account, NOBODY, now_ms)
-            except Unavailable as error:
+            if failure := (await follow_links(home, tables, account, NOBODY, now_ms)).failure:
                 health.fail(
-                    f"{_DANGER}: {error}",
+                    f"{_DANGER}: {failure}",
                     "upgrade and start that gateway, and let this machine reach its base URL, if need be with "
                     "[outgoing]. A retired gateway is forgotten after a day",
                 )

@@ -29,6 +29,12 @@ ENROL_TARGET = "$enrol?"
 It also follows their merge links. A pid stands for all of her numbers. The reply says nothing about anybody. Gateways
 of release 0.4.0 answer with status 400.
 """
+LINKS_TARGET = "$links?"
+"""Followed by the encoded identifiers of each of a patient's identities, in hex, it gets `ServerPatients`.
+
+They are her Patients and those linked with them. This needs neither the vault service nor a database. Only
+`ORGANISATION_ITSELF` may ask. Gateways of release 0.4.0 answer with status 400.
+"""
 VERIFIED_CALLER = "p2pledger.caller"
 """The key under which the ASGI scope holds a caller who authenticated with a signature instead of a token."""
 VERIFIED_COSIGNER = "p2pledger.cosigner"
@@ -37,7 +43,7 @@ Target = Annotated[
     str,
     Meta(
         max_length=32_768,
-        pattern=r"^(\$people|\$reader|\$sources|\$enrol\?[!-~]+"
+        pattern=r"^(\$people|\$reader|\$sources|\$(enrol|links)\?[!-~]+"
         r"|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
     ),
 ]
@@ -51,6 +57,10 @@ class PortalStaff(Record, frozen=True):
     purpose: Purpose
     reason: str | None
     second_factor_s: U64 | None
+
+
+ORGANISATION_ITSELF = PortalStaff("", "HOPERAT", None, None)
+"""Stands for the organisation's own services, in requests whose answers no employee gets to see."""
 
 
 class PortalRead(Record, frozen=True):

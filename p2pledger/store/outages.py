@@ -20,7 +20,7 @@ from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.local_copy import CopyRules, LocalCopy
 from p2pledger.store.locks import Locks
-from p2pledger.store.rows import LockedRows, Rows
+from p2pledger.store.rows import DryRunRows, LockedRows, Rows
 from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
 
@@ -132,6 +132,15 @@ class CopiedStore(Store):
 
     def reading(self) -> AbstractContextManager[Rows]:  # type: ignore[override]
         return Store.reading(self.copy_in_use() or self)
+
+    @contextmanager
+    def dry_run(self) -> Iterator[Rows]:
+        """Try out changes on a snapshot, and discard them. This works while the database accepts no writes."""
+        store = self.copy_in_use() or self
+        with self.reading() as rows:
+            mark = rows.backup_mark()  # A snapshot would look restored as soon as somebody else commits.
+        with store.snapshot() as connection:
+            yield DryRunRows(store, connection, mark)
 
     def transaction(self) -> AbstractContextManager[Rows]:  # type: ignore[override]
         if (copy := self.copy_in_use()) is not None:

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
 from p2pledger.primitives.codec import decode, encode
@@ -250,3 +251,38 @@ class LockedRows(Rows):
                 deleted[table].append({"name": key})
         for table, keys in deleted.items():
             self._connection.run_each(self._sql.delete_rows, keys, kind=kind_of(table))
+
+
+class DryRunRows(Rows):
+    """The tables with changes that stay in memory, which needs no write lock."""
+
+    def __init__(self, store: "Store", connection: "Connection", mark: BackupMark | None) -> None:
+        super().__init__(store, connection)
+        self._changed, self._mark = defaultdict[str, dict[bytes, bytes | None]](dict), mark
+
+    def backup_mark(self) -> BackupMark | None:
+        return self._mark
+
+    def get(self, table: str, name: bytes) -> bytes | None:
+        return self._changed[table][name] if name in self._changed[table] else super().get(table, name)
+
+    def get_many(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
+        values = super().get_many(table, wanted := [*names]) | self._changed[table]
+        return {name: value for name in wanted if (value := values.get(name)) is not None}
+
+    def has_any(self, table: str) -> bool:
+        return any(self.all(table)) if self._changed[table] else super().has_any(table)
+
+    def count(self, table: str) -> int:
+        return sum(1 for _ in self.all(table))
+
+    def page(self, table: str, after: bytes) -> tuple[Iterator[tuple[bytes, bytes]], bytes | None]:
+        (stored, last), changed = super().page(table, after), self._changed[table]
+        added = [] if after else [(name, value) for name, value in changed.items() if value is not None]
+        return chain(added, (one for one in stored if one[0] not in changed)), last
+
+    def put(self, table: str, rows: Mapping[bytes, bytes], expires_ms: int | None = None) -> None:
+        self._changed[table].update(rows)
+
+    def delete(self, table: str, names: Iterable[bytes]) -> None:
+        self._changed[table].update(dict.fromkeys(names))

@@ -3,7 +3,9 @@
 The service answers them without a node, except about a proxy who is another member's patient.
 """
 
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
 
 from p2pledger.health.consent.contracts import ActorOpening
 from p2pledger.health.identity.credentials import Group
@@ -12,7 +14,7 @@ from p2pledger.health.vocabulary import Role
 from p2pledger.health_wire.copy_api import FeedPass
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Millis
-from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
+from p2pledger.vault.enrolment_wire import ENTRIES_MAX, DescribePatient, DescribePatientOf, DetailedEntry
 
 
 class DescribeCopy(Record, frozen=True, tag=360):
@@ -36,6 +38,21 @@ class FindProxy(Record, frozen=True, tag=363):
 
     pid: Bytes16
     account: AccountKey
+
+
+class ServerPatients(Record, frozen=True):
+    """Some Patient resources of one FHIR server."""
+
+    system: str
+    """The identifier system of the server's ids."""
+    entries: Annotated[tuple[DetailedEntry, ...], Meta(max_length=ENTRIES_MAX)]
+
+
+class PreviewLinks(Record, frozen=True, tag=364):
+    """Ask whose restrictions would hold for a patient if these Patients were enrolled. Reply: LinksPreview."""
+
+    pid: Bytes16
+    found: ServerPatients
 
 
 class CopyStatus(Record, frozen=True):
@@ -92,5 +109,11 @@ class ProxyFound(Record, frozen=True, tag=363):
     """None if the key is not such a proxy's, or is frozen as stolen."""
 
 
-JudgeRequest: TypeAlias = DescribeCopy | GetChartNames | GetListedReader | FindProxy
-JudgeAnswer: TypeAlias = CopyReply | ChartNames | ListedReader | ProxyFound
+class LinksPreview(Record, frozen=True, tag=364):
+    """What `ChartNames.unconfirmed` would be. Nothing has been stored."""
+
+    unconfirmed: tuple[Bytes16, ...]
+
+
+JudgeRequest: TypeAlias = DescribeCopy | GetChartNames | GetListedReader | FindProxy | PreviewLinks
+JudgeAnswer: TypeAlias = CopyReply | ChartNames | ListedReader | ProxyFound | LinksPreview

@@ -1,5 +1,6 @@
 """`p2pledger access emergency`: read a patient's emergency note while the ledger is down, and log it afterwards."""
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
+from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -102,9 +103,9 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
     from p2pledger.judge.state_copy import FOLDER
 
     summaries, home, reader = _summary_store_in_outages(connection), connection.home(), connection.persona()
-    _follow_links(connection, pid)
+    linked = _follow_links(connection, pid)
     known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables_of(connection))
-    if not known.check_opening(pid, reader, now_ms()):
+    if not known.check_opening(pid, reader, now_ms(), linked):
         say("warning: this machine has no copy of the patient's consents, so they have not been checked")
     shown = summaries.open(pid, reader, reason, now_ms())
     sys.stdout.buffer.write(shown.content)
@@ -162,8 +163,8 @@ def status(connection: Connection) -> None:
     )
 
 
-def _follow_links(connection: Connection, pid: bytes) -> None:
-    """Look for merges, so that a duplicate's ban holds. A failure is only reported: the note needs no service."""
+def _follow_links(connection: Connection, pid: bytes) -> Sequence[bytes]:
+    """Return the duplicates whose bans hold too. A gateway's failure is only reported: the note needs no service."""
     import trio
 
     from p2pledger.cli.common.clock import now_ms
@@ -171,9 +172,12 @@ def _follow_links(connection: Connection, pid: bytes) -> None:
 
     try:
         account = connection.organisation().account
-        trio.run(follow_links, connection.home(), tables_of(connection), account, pid, now_ms())
-    except (Unavailable, ConfigError) as error:
-        say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {error}")
+        linked, failure = trio.run(follow_links, connection.home(), tables_of(connection), account, pid, now_ms())
+    except ConfigError as error:
+        linked, failure = (), str(error)
+    if failure:
+        say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {failure}")
+    return linked
 
 
 def _summary_store(connection: Connection) -> "EmergencyStore":

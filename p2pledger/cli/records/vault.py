@@ -68,11 +68,12 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
     from p2pledger.cli.services.hospital import further_services
     from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
     from p2pledger.custodian.node_client import OwnNode
+    from p2pledger.custodian.service.emergency_summaries import FoundLinks
     from p2pledger.hospital.merge_links import follow_links
     from p2pledger.service.runner import prepare_process
 
-    async def follow(pid: bytes) -> None:
-        await follow_links(home, tables_of(connection), node.account, pid, node.now_ms())
+    async def follow(pid: bytes) -> FoundLinks:
+        return await follow_links(home, tables_of(connection), node.account, pid, node.now_ms())
 
     home, wallet = connection.home(), connection.organisation()
     prepare_process(home.config.node.log_level, home.config.node.log_format)

@@ -4,6 +4,7 @@ This is the last resort in an emergency, so only a known refusal stops it: the p
 suspension. Neither lapses because a copy is old.
 """
 
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -38,12 +39,13 @@ class LastKnownState:
     keys: StoreKeys
     tables: Tables
 
-    def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int) -> bool:
+    def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int, linked: Sequence[bytes] = ()) -> bool:
         """Raise Rejected if the newest copy forbids an opening. Return False if the patient's choice is unknown.
 
         A damaged copy is skipped. A failure of the custodian's store raises StoreError, so that it cannot lift a ban.
+        `linked` has duplicates that the store may lack.
         """
-        names = self.tables.read_despite_outage(partial(self._names, pid))
+        names = self.tables.read_despite_outage(partial(self._names, pid, linked))
         for path in self._newest_first():
             with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
                 return self._check(CopiedState(file), pid, names, person, now_ms)
@@ -74,8 +76,8 @@ class LastKnownState:
             raise Rejected(Code.E_BTG_FORBIDDEN, "the patient has not allowed you emergency access")
         return True
 
-    def _names(self, pid: bytes) -> _Names:
+    def _names(self, pid: bytes, linked: Sequence[bytes]) -> _Names:
         """Return the other identities whose restrictions hold for a patient, and her consent cards."""
         with self.tables.reading() as rows:
             unconfirmed = ReviewRows(rows).binding(pid)
-        return unconfirmed, Cards.stored(self.tables, pid)
+        return [*unconfirmed, *linked], Cards.stored(self.tables, pid)

@@ -45,10 +45,10 @@ class CoverageQuery:
     colleague: AccountKey | None = None
     """Who signs the reader's requests too."""
 
-    async def of(self, pid: bytes) -> dict[str, Coverage]:
+    async def of(self, pid: bytes, linked: Sequence[bytes] = ()) -> dict[str, Coverage]:
         """Return the coverage of each class of a patient's records. Raises Unavailable or StoreError."""
         ordinary, sensitive = set[str](), set[str]()
-        judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader, self.colleague)
+        judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader, self.colleague, linked=linked)
         may_exclude, unknown = self._may_exclude_records(judge.held), (token_bytes(16),)
         for card in (None, *await self.cards.of(pid)):
             probes = self._probes(pid, card)

@@ -31,6 +31,7 @@ from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.judge_requests import JudgeRequests
+from p2pledger.custodian.service.link_preview import preview_links
 from p2pledger.custodian.service.numbered_records import find_numbered
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.patient_notes import PatientNotes
@@ -152,7 +153,16 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
-from p2pledger.vault.judge_wire import DescribeCopy, FindProxy, GetChartNames, GetListedReader, JudgeRequest, ProxyFound
+from p2pledger.vault.judge_wire import (
+    DescribeCopy,
+    FindProxy,
+    GetChartNames,
+    GetListedReader,
+    JudgeRequest,
+    LinksPreview,
+    PreviewLinks,
+    ProxyFound,
+)
 from p2pledger.vault.naming_wire import AnnounceGateway, CheckNaming, NamingReply, NamingRequest
 from p2pledger.vault.portal_wire import (
     CardCheckReply,
@@ -377,6 +387,9 @@ class CustodianDispatcher:
                 return await self._for_judges.names(await self._pid_of(request.patient))
             case GetListedReader():
                 return await self.staff.listed(request.subject)
+            case PreviewLinks():
+                question = self.staff.tables, self._wallet.custodian, request.pid, [request.found]
+                return LinksPreview(tuple(map(Bytes16, await trio.to_thread.run_sync(preview_links, *question))))
             case FindProxy():
                 return ProxyFound(await self._readers.proxy(request.pid, request.account))
         assert_never(request)

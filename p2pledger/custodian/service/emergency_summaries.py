@@ -4,11 +4,11 @@ If the chain has a quorum, it decides as for any break-the-glass access. Otherwi
 which is made durable before the summary is decrypted, and is submitted once the chain resumes.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TypeAlias, assert_never
+from typing import NamedTuple, TypeAlias, assert_never
 
 import structlog
 import trio
@@ -20,7 +20,7 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor
-from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
 from p2pledger.records.emergency import PreparedOpening, read_capsule
 from p2pledger.service.jobs import repeat
@@ -38,8 +38,18 @@ from p2pledger.wallet.keyring import OrganisationWallet
 ANCHOR_EVERY_S = 30.0
 _log = structlog.get_logger()
 
-FollowLinks: TypeAlias = Callable[[bytes], Awaitable[None]]
-"""Has a gateway report the merges of a pid that only the FHIR server knows. Raises Unavailable."""
+
+class FoundLinks(NamedTuple):
+    """What the FHIR servers have said about a patient's duplicates."""
+
+    linked: Sequence[bytes] = ()
+    """The identities whose restrictions hold for her, whether or not the database could record that."""
+    failure: str = ""
+    """Why a server could not be asked. An emergency opens all the same."""
+
+
+FollowLinks: TypeAlias = Callable[[bytes], Awaitable[FoundLinks]]
+"""Has the gateways look for the merges of a pid that only the FHIR server knows."""
 
 
 @dataclass(frozen=True)
@@ -119,12 +129,11 @@ class Summaries:
             raise Rejected(Code.E_NOT_FOUND, "the chain has no such access yet")
         if found.code != Code.OK or found.request.purpose != "BTG":
             raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
-        if follow is not None:
-            try:
-                await follow(found.request.pid)
-            except Unavailable as error:  # An emergency must open while the gateway or the FHIR server is down.
-                _log.warning("links_not_followed", reason=str(error))
-        judge = await ReaderJudge.of(self.ledger(), Cards(self.staff.tables, self.ledger), found.request.pid, reader)
+        linked, failure = FoundLinks() if follow is None else await follow(found.request.pid)
+        if failure:
+            _log.warning("links_not_followed", reason=failure)
+        cards = Cards(self.staff.tables, self.ledger)
+        judge = await ReaderJudge.of(self.ledger(), cards, found.request.pid, reader, linked=linked)
         judge.require_no_ban(found.request)
         return found.request.pid
 

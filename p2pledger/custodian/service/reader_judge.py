@@ -61,10 +61,17 @@ class ReaderJudge:
 
     @staticmethod
     async def of(
-        ledger: LedgerClient, cards: Cards, pid: bytes, account: AccountKey, colleague: AccountKey | None = None
+        ledger: LedgerClient,
+        cards: Cards,
+        pid: bytes,
+        account: AccountKey,
+        colleague: AccountKey | None = None,
+        *,
+        linked: Sequence[bytes] = (),
     ) -> "ReaderJudge":
-        """Load what decides. `colleague` will sign the reader's requests too."""
+        """Load what decides. `colleague` will sign too, and `linked` has duplicates that the database may lack."""
         unconfirmed, own_cards = await trio.to_thread.run_sync(_stored, cards.tables, pid)
+        unconfirmed += [one for one in linked if one not in unconfirmed]
         chain, now_ms = await copied_chain(ledger), ledger.time.now_ms()
         if chain is not None and _has_both(pid, account, chain.state):
             held, state = chain.consents(pid, unconfirmed, now_ms), cast(StateView, chain.state)

@@ -25,6 +25,8 @@ from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.http.portal_wire import (
     ENROL_TARGET,
+    LINKS_TARGET,
+    ORGANISATION_ITSELF,
     PEOPLE_TARGET,
     PORTAL_BODY_S,
     PORTAL_PATH,
@@ -42,6 +44,7 @@ from p2pledger.http.portal_wire import (
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import verify
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
+from p2pledger.vault.judge_wire import ServerPatients
 from p2pledger.vault.summary_wire import IdentifyPatient, PatientKeyReply
 
 _LIFETIME_MS_MAX = 20 * 60_000
@@ -80,9 +83,12 @@ class PortalAccess:
 
     async def _answer(self, request: Request) -> bytes:
         signed = self._verified(await portal_body(request))
-        # Enrolling shows nothing, and a duplicate's ban on emergency access depends on it.
+        is_for_links = signed.read.target.startswith(LINKS_TARGET)
+        if is_for_links and signed.read.staff != ORGANISATION_ITSELF:  # The staff server relays employees' targets.
+            raise Rejected(Code.E_ROLE, "only the organisation's own services may ask for merge links")
+        # Neither request shows anything to a reader, and a duplicate's ban on emergency access depends on them.
         is_enrolment = signed.read.staff is not None and signed.read.target.startswith(ENROL_TARGET)
-        if not (self.config.portal or is_enrolment):
+        if not (self.config.portal or is_enrolment or is_for_links):
             raise Rejected(Code.E_ROLE, "this gateway does not serve the portal; set portal = true in gateway.toml")
         if signed.read.staff is None:
             return await self._for_patient(request.scope, signed)
@@ -91,6 +97,8 @@ class PortalAccess:
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
+        if is_for_links:
+            return encode(PortalAnswer(200, encode(await self._linked(signed.read.target.removeprefix(LINKS_TARGET)))))
         if is_enrolment:
             await self._enrol(TypedNumber.parse(unquote(signed.read.target.removeprefix(ENROL_TARGET))))
             return encode(PortalAnswer(204, b""))
@@ -108,6 +116,16 @@ class PortalAccess:
             await self.directory.enrolment.enrol_by_number(number.system, number.value)
         elif (patient := await self.directory.patient(number.pid)) is not None:
             await self.directory.merged(patient)
+
+    async def _linked(self, argument: str) -> ServerPatients:
+        """Return the upstream server's Patients for some identities, and those linked with them."""
+        try:
+            data = bytes.fromhex(argument)
+        except ValueError as error:
+            raise InvalidInput("the identifiers are not hexadecimal") from error
+        identities = decode(tuple[tuple[tuple[str, str], ...], ...], data, PORTAL_REQUEST_BYTES_MAX)
+        enrolment = self.directory.enrolment
+        return ServerPatients(self.directory.people, ()) if enrolment is None else await enrolment.linked(identities)
 
     async def _unlimited_reader(self, caller: Bearer) -> PortalAnswer:
         """Return the caller's account key, or status 204 unless only the chain can hide records from the caller."""

@@ -26,13 +26,16 @@ from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.emergency import sign_opening
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
-from p2pledger.vault.custodian_wire import PreparedReply
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, StoreError, Unavailable
+from p2pledger.vault.custodian_wire import PID_SYSTEM, PreparedReply
+from p2pledger.vault.judge_wire import ServerPatients
 
 _TRIES = 3
 """How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
 _LINKS_S = changed_links.DELAY_MAX_S + 1.0
 """How long an opening waits to learn of a merge that only the FHIR server knows."""
+_LINK_FAILURES = RequestError, Rejected, Unavailable, PeerFault, StoreError
+"""A summary must open while the FHIR server is down."""
 _CONSENTS_UNKNOWN = Fault(
     503,
     "transient",
@@ -66,10 +69,7 @@ class EmergencySummaries:
             if failure.fault is not NOT_FOUND:
                 raise
             return None
-        # A duplicate's ban on emergency access holds too, but the summary must open while the FHIR server is down.
-        with trio.move_on_after(_LINKS_S), suppress(RequestError, Rejected, Unavailable, PeerFault):
-            await self.directory.merged(patient)
-        requests = await self._plan(requester, pid)
+        requests = await self._plan(requester, pid, await self._follow_links(patient, pid))
         try:
             grant, content = await self._open_with_decision(requester, pid, requests)
         except (Unavailable, PeerFault, RequestError) as failure:
@@ -80,10 +80,31 @@ class EmergencySummaries:
             content = await self._open_offline(query, requester, pid, prepared)
         return await gate.release_document(query, LogEntry("operation"), grant, content)
 
-    async def _plan(self, requester: Requester, pid: bytes) -> list[Request]:
+    async def _follow_links(self, patient: str, pid: bytes) -> ServerPatients | None:
+        """Look for duplicates, whose bans hold too. Return their Patients, because recording them can fail or hang."""
+        directory, found = self.directory, None
+        if directory.enrolment is None:
+            return None
+
+        async def record() -> None:
+            with suppress(*_LINK_FAILURES):
+                await directory.merged(patient)
+
+        with trio.move_on_after(_LINKS_S):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(record)
+                with suppress(*_LINK_FAILURES):
+                    merged = (await directory.chart(pid)).judge.rule.held.merged
+                    others = [await directory.custodian.identifiers(PID_SYSTEM, one.pid.hex()) for _, one in merged]
+                    found = await directory.enrolment.linked([[(directory.people, patient)], *others])
+        return found
+
+    async def _plan(self, requester: Requester, pid: bytes, found: ServerPatients | None) -> list[Request]:
         """Return the access requests, which say what the chain should decide. Raises RequestError."""
+        directory = self.directory
         try:
-            chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
+            linked = None if found is None else await directory.custodian.preview_links(pid, found)
+            chart, ordinary = await directory.chart(pid, linked or ()), await directory.ordinary(pid, "Patient")
         except (Unavailable, PeerFault) as error:
             raise RequestError(_CONSENTS_UNKNOWN, str(error)) from error
         return chart.plan(requester, ordinary)

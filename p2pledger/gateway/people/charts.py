@@ -12,12 +12,12 @@ from p2pledger.gateway.people.cached_directory import CachingCustodianClient, Re
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import ActorOpening, Consent, actor_commit
-from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 from p2pledger.health.queries import custodian_of
 from p2pledger.judge.chain_judge import CopiedChain
-from p2pledger.judge.patient_judge import PatientJudge
+from p2pledger.judge.patient_judge import PatientJudge, hospital_rule
 from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
@@ -37,6 +37,17 @@ class Charts:
     async def of(self, pid: bytes) -> Chart:
         """Return a patient's chart."""
         return (await self.find(DescribePatient(pid)))[1]
+
+    async def with_linked(self, pid: bytes, linked: Sequence[bytes]) -> Chart:
+        """Return a patient's chart under the restrictions of these identities too."""
+        chart = await self.of(pid)
+        rule = chart.judge.rule
+        known = {one.pid for one in rule.held.identities}
+        others = [(await self.of(one)).judge.rule for one in linked if one not in known]
+        merged = [*rule.held.merged, *((AFTER_EVERY_BLOCK, replace(one.held, merged=())) for one in others)]
+        names = [name for one in (rule, *others) for name in one.openings]
+        judge = replace(chart.judge, rule=hospital_rule(replace(rule.held, merged=merged), names))
+        return replace(chart, judge=judge, load=partial(self.with_linked, pid, linked))
 
     async def find(self, patient: _Patient) -> tuple[bytes | None, Chart]:
         """Return a patient's pid and chart. An unknown patient takes the same steps, and has no pid and no consents."""

@@ -6,6 +6,7 @@ Only patients whom the upstream server really has are enrolled, so a mistyped id
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, TypeVar
 
 from p2pledger.custodian.client import CustodianClient
@@ -28,6 +29,7 @@ from p2pledger.gateway.upstream.bundles import in_bundle
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
 from p2pledger.http.errors import RequestError
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, LINKS_MAX, DetailedEntry, EnrolledPatient, PatientEntry
+from p2pledger.vault.judge_wire import ServerPatients
 
 T = TypeVar("T")
 _ID = re.compile(r"(?!\.+$)[A-Za-z0-9.-]{1,64}")
@@ -130,6 +132,22 @@ class UpstreamPatients:
                 return found
             entries += await self._entries(sorted(wanted - read))
             read |= wanted
+
+    async def linked(self, identities: Iterable[Sequence[tuple[str, str]]]) -> ServerPatients:
+        """Read the Patients of some identities, given the identifiers of each, and all that are linked with them.
+
+        This records nothing, and cannot count on the sweep, so it follows every Patient's links in both directions.
+        """
+        wanted, found = list[str](), dict[str, DetailedEntry]()
+        for identifiers in identities:
+            ids = [value for system, value in identifiers if system.removesuffix("/") == self.system.removesuffix("/")]
+            wanted += ids or [one.id for one in await self.with_identifiers(identifiers)][:LINKS_MAX]
+        for patient in islice(wanted, _RECORDS_MAX):
+            if entries := await self._with_linking(patient):
+                own = found[patient] = entries[0]
+                entries += (await self.with_identifiers(own.linked))[:LINKS_MAX]
+                wanted += sorted({*own.replaces, *own.replaced_by, *(one.id for one in entries)} - {*wanted})
+        return ServerPatients(self.system, tuple(found.values()))
 
     async def enrol_at_first_sight(self, patient: str) -> EnrolledPatient | None:
         """Like `enrol`, but also find a Patient that is too new for the server's search index."""

@@ -144,9 +144,9 @@ class MemberDirectory:
             return ()
         return await self.custodian.identifiers(system, value)
 
-    async def chart(self, pid: bytes) -> Chart:
-        """Return the state that currently decides access to a patient."""
-        return await self._charts.of(pid)
+    async def chart(self, pid: bytes, linked: Sequence[bytes] = ()) -> Chart:
+        """Return the state that decides access to a patient now. `linked` has duplicates that may not be recorded."""
+        return await (self._charts.with_linked(pid, linked) if linked else self._charts.of(pid))
 
     async def chart_of(self, patient: str, purpose: str = "") -> tuple[bytes | None, Chart]:
         """Return `pid_for` and `chart` in one request, unless the patient has to be enrolled first."""

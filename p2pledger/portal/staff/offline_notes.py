@@ -54,9 +54,9 @@ class OfflineNotes:
         requests = self.charts.requests
         await requests.require_entitled(person, form.account, "BTG", form.reason)
         store, call = requests.notes.store, ChartCall(account=form.account.hex(), purpose="BTG", reason=form.reason)
-        await requests.employer.follow_links(form.pid)
+        linked = await requests.employer.follow_links(form.pid)
         # Our node's last state still says whether the patient forbids breaking the glass.
-        if store is None or not covers_any(await self.charts.query(call).of(form.pid)):
+        if store is None or not covers_any(await self.charts.query(call).of(form.pid, linked)):
             raise Rejected(Code.E_ROLE, "the patient has not allowed you emergency access")
         return store
 

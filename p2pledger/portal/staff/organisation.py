@@ -1,6 +1,6 @@
 """Give the staff consoles access to their organisation's node, keys, staff list and patient table."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,7 +28,7 @@ from p2pledger.portal.gateway_enrolment import SIGNED_FOR_MS, GatewayEnrolment
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import Code, Rejected, StoreError
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -113,18 +113,18 @@ class Employer:
                 ) from error
         return await trio.to_thread.run_sync(self.directory.find, number)
 
-    async def follow_links(self, pid: bytes) -> None:
-        """Have the gateways look for a patient's merges, so that a duplicate's ban on emergency access holds.
+    async def follow_links(self, pid: bytes) -> Sequence[bytes]:
+        """Have the gateways look for a patient's merges, and return the duplicates whose bans hold too.
 
-        A failure is ignored, because an emergency must open while the gateway or the FHIR server is down.
+        Their failure is ignored, because an emergency must open while the gateway or the FHIR server is down.
         """
-        with suppress(Outage, StoreError):
-            bases = await gateway_bases(self.tables, "" if self.gateway is None else self.gateway.base)
-            await self._enrolment().follow_links(bases, self.outgoing, pid, self.ledger().time.now_ms())
+        if not (bases := await gateway_bases(self.tables, "" if self.gateway is None else self.gateway.base)):
+            return ()
+        return (await self._enrolment().follow_links(bases, self.outgoing, pid, self.ledger().time.now_ms())).linked
 
     def _enrolment(self) -> GatewayEnrolment:
         wallet = self.wallet()
-        return GatewayEnrolment(self.ledger().founding.chain, wallet.organisation, wallet.account)
+        return GatewayEnrolment(self.ledger().founding.chain, wallet.custodian, wallet.account, self.tables)
 
     def read_fields(self, target: str, staff: PortalStaff) -> tuple[Bytes16, str, int, PortalStaff]:
         """Return the fields of a `PortalRead` at our own gateway."""

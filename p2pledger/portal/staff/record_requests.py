@@ -33,6 +33,7 @@ from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.people.staff_records import StaffDevice
 from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.health.consent.purposes import Purpose
@@ -136,20 +137,32 @@ class RecordRequests:
         role = await self.employer.role_limits(person.subject, device.role)
         form = replace(form, windows=windows_within(role, form.windows))
         patient = await self.employer.patient(form.patient)
-        if form.purpose == "BTG" and form.only != () and patient.organisation == self.employer.wallet().organisation:
-            await self.employer.follow_links(patient.did)
+        banned = await self._page_if_banned(form, patient) if form.purpose == "BTG" and form.only != () else None
         confirmation = await self.confirmation_for(person, form, patient.did)
         signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation, self.refusals)
         # An older vault may hang up when it is asked for what it does not know, so each try needs a new session.
         for list_records in _LISTINGS:
             async with self.connect_to_vault(patient.organisation) as vault:
                 in_progress = _RequestInProgress(self, signer, vault, await signer.hello(vault), form, patient)
+                if banned is not None:
+                    await in_progress.send_records(banned)
+                    return
                 if (page := await list_records(in_progress)) is not None:
                     await in_progress.run(page_within(role, page))
                     if form.purpose == "BTG" and form.only is None:
                         await self.emergencies.add(emergency)
                     await in_progress.report_need(person)
                     return
+
+    async def _page_if_banned(self, form: RecordRequestForm, patient: Identity) -> PageReply | None:
+        """Return an empty page if a duplicate forbids breaking the glass. The vault service may not know the link."""
+        employer, wallet = self.employer, self.employer.wallet()
+        if patient.organisation != wallet.organisation or not (linked := await employer.follow_links(patient.did)):
+            return None
+        cards = Cards(employer.tables, employer.ledger)
+        query = CoverageQuery(employer.ledger(), wallet.custodian, cards, form.account, wallet.organisation, "BTG")
+        coverage = await query.of(patient.did, linked)
+        return page_of((), form.windows, "BTG", coverage) if {*coverage.values()} == {"none"} else None
 
     async def confirmation_for(self, person: SignedIn, form: ReaderForm, pid: bytes) -> Confirmation | None:
         """Return the colleague's confirmation that a form names. Raise Rejected unless it holds for this patient."""
@@ -248,7 +261,13 @@ class _RequestInProgress:
         return page_of(allowed.parts, self.form.windows, self.form.purpose, {})
 
     async def run(self, page: PageReply) -> None:
-        """Request the page's records, and forward those that the chain allows."""
+        """Send the page's records, and in an emergency the patient's notes."""
+        allowed = await self.send_records(page)
+        if self.form.purpose == "BTG" and allowed is not None:
+            await self._send_notes(allowed)
+
+    async def send_records(self, page: PageReply) -> Ticket | None:
+        """Request the page's records, and forward those that the chain allows. Return the first allowed access."""
         await self.browser.send("listed", page.windows, page.origins if isinstance(page, SummaryPageReply) else None)
         tickets = []
         if not page.parts and self.form.only is None:
@@ -260,8 +279,7 @@ class _RequestInProgress:
             if ticket is not None:
                 await self._forward_records(ticket)
             tickets.append(ticket)
-        if self.form.purpose == "BTG" and (allowed := next(filter(None, tickets), None)) is not None:
-            await self._send_notes(allowed)
+        return next(filter(None, tickets), None)
 
     async def report_need(self, person: SignedIn) -> None:
         """Tell the browser if the reader needs a second signature. This comes last, as an old vault may hang up."""

@@ -1,20 +1,26 @@
 """A duplicate's ban on emergency access keeps a note shut in the console, although the chain has no merge."""
 
 import dataclasses
+import inspect
 import time
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
 from msgspec.structs import replace
 
+from p2pledger.cli.access_log import emergency
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.people.gateway_addresses import gateway_bases, note_gateway
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.emergency_summaries import FoundLinks, Summaries
+from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
 from p2pledger.health.consent.contracts import sign_pop
 from p2pledger.health_wire.api import Hello
 from p2pledger.hospital.merge_links import check_merge_links, follow_links
+from p2pledger.http.portal_wire import LINKS_TARGET
 from p2pledger.node.home.home import Home
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.registration_requests import BrowserTransaction
@@ -23,10 +29,13 @@ from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import RecordRequestForm, RecordRequests
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import open_vault_session
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.store.sql.sqlite import SqliteConnection
 from p2pledger.vault.discovery_wire import ReadEmergencyNote
 from p2pledger.vault.summary_wire import RecordWindow
 from p2pledger.wallet.consents import grant_consent
+from tests.unit.gateway.test_emergency_summary import summary
 from tests.unit.portal.test_offline_notes import NOTE, doctor_and_patient, foreseeing_node, open_note  # noqa: F401
 from tests.unit.portal.test_staff_server import consoles_in
 
@@ -56,6 +65,10 @@ class Browser:
         nonce, operations = await ledger.next_nonce(), [replace(request, pop=pop)]
         draft = Draft.new(chain, key.public, nonce, ledger.expiry(), operations, cosigners).signed(key)
         return BrowserTransaction(draft.signatures[key.public], draft.body_bytes, draft.operations_bytes)
+
+
+async def find_no_links(*_):
+    return ()
 
 
 def ban(place, patient):
@@ -127,11 +140,12 @@ async def test_the_vault_service_has_links_followed_for_a_partner_unless_that_fa
         return await answer(service, caller, request)
 
     async def fail(_):
-        raise Unavailable("the gateway does not answer")
+        return FoundLinks(failure="the gateway does not answer")
 
     async def find_twin(pid):
         with consoles.place.tables.transaction() as rows:
             ReviewRows(rows).add(Review(pid, twin.did, "shared identifier"), inherits=True)
+        return FoundLinks()
 
     lookups = [fail, find_twin]
     monkeypatch.setattr(CustodianDispatcher, "answer", as_for_a_partner)
@@ -167,10 +181,115 @@ async def test_a_home_without_gateway_settings_has_links_followed_or_doctor_fail
         ban(place, place.patient("twin"))
         link = {"type": "replaces", "other": {"reference": "Patient/twin"}}
         place.behind.put({"resourceType": "Patient", "id": "ann", "link": [link]})
-        with pytest.raises(Unavailable, match="laboratory"):
-            await follow_links(home, tables, place.organisation.account, pid, place.chain.now_ms)
-        monkeypatch.setattr(Employer, "follow_links", lambda *_: trio.sleep(0))  # It would find the link too.
+        found = await follow_links(home, tables, place.organisation.account, pid, place.chain.now_ms)
+        assert "laboratory" in found.failure
+        monkeypatch.setattr(Employer, "follow_links", find_no_links)  # It would find the link too.
         assert await open_note(consoles, consoles.routes, browser, device, pid) != NOTE
 
         tables._now_s = lambda: time.time() + 86_401
         assert not await gateway_bases(tables)
+
+
+WAYS = {"console", "offline", "partner", "gateway", "command"}
+
+
+@pytest.fixture
+def ways_that_open(break_glass, monkeypatch):
+    """Return a function that tries the ways to Ann's note."""
+    answer = CustodianDispatcher.answer
+
+    async def run(consoles, browser, device, pid, ways=WAYS):
+        place, notes = consoles.place, consoles.routes.requests.notes
+
+        async def as_for_a_partner(service, caller, request):
+            account, now_ms = place.organisation.account, place.chain.now_ms
+            service.follow_links = lambda pid: follow_links(place.home, place.tables, account, pid, now_ms)
+            partner = dataclasses.replace(caller, gateway=bytes(32))
+            return await answer(service, partner if isinstance(request, ReadEmergencyNote) else caller, request)
+
+        async def console():
+            return await break_glass(consoles, device, pid) == {NOTE}
+
+        async def offline():
+            found = await open_note(consoles, consoles.routes, browser, device, pid)
+            assert found in (NOTE, (403, "the patient has not allowed you emergency access"))
+            return found == NOTE
+
+        async def partner():
+            with monkeypatch.context() as patch:
+                patch.setattr(CustodianDispatcher, "answer", as_for_a_partner)
+                patch.setattr(Employer, "follow_links", find_no_links)
+                return await console()
+
+        async def gateway():
+            found = await summary(place)
+            assert found.status_code in (200, 403), found.text
+            return found.content == NOTE
+
+        async def command():
+            monkeypatch.setattr("p2pledger.cli.common.clock.now_ms", lambda: place.chain.now_ms)
+            monkeypatch.setattr(emergency, "tables_of", lambda _: place.tables)
+            monkeypatch.setattr(emergency, "_summary_store_in_outages", lambda _: notes.store)
+            given = SimpleNamespace(
+                home=lambda: place.home, organisation=lambda: place.organisation, persona=lambda: device
+            )
+            try:
+                await trio.to_thread.run_sync(inspect.unwrap(emergency.open_.callback), given, pid, "unconscious")
+            except Rejected as error:
+                return error.code is not Code.E_BTG_FORBIDDEN and pytest.fail(str(error))
+            return True
+
+        tried = (one for one in (console, offline, partner, gateway, command) if one.__name__ in ways)
+        return {one.__name__ for one in tried if await one()}
+
+    return run
+
+
+def link_ann_to(place, *others):
+    links = [{"type": "replaces", "other": {"reference": f"Patient/{one}"}} for one in others]
+    place.behind.put({"resourceType": "Patient", "id": "ann", "link": links})
+
+
+def refuse_writes(monkeypatch):
+    begin = SqliteConnection.begin_small
+
+    def begin_read_only(connection):
+        connection.raw.execute(f"PRAGMA query_only = {connection._path.name == 'office.db'}")
+        begin(connection)
+
+    monkeypatch.setattr(SqliteConnection, "begin_small", begin_read_only)
+
+
+async def test_a_link_that_cannot_be_recorded_brings_its_ban_and_no_other(tmp_path, ways_that_open, monkeypatch):
+    async def fail(*_):
+        raise Unavailable("the vault service is down")
+
+    async with consoles_in(tmp_path, rules=4) as consoles:
+        (browser, device, pid), place = await doctor_and_patient(consoles), consoles.place
+        opened = partial(ways_that_open, consoles, browser, device, pid)
+        twin, stranger, _ = (place.patient(name) for name in ("twin", "stranger", "harmless"))
+        place.behind.put({"resourceType": "Patient", "id": "unenrolled"})
+        link_ann_to(place)
+        ban(place, twin)
+        ban(place, stranger)
+        assert await opened({"gateway"})
+        await place.running.directory.naming.announce(place.url)
+        with place.tables.transaction() as rows:
+            MergeRows(rows).decide(pid, stranger.did, is_merged=False)
+
+        refuse_writes(monkeypatch)
+        link_ann_to(place, "harmless", "stranger", "unenrolled")
+        assert await opened() == WAYS
+        link = {"type": "replaced-by", "other": {"reference": "Patient/harmless"}}
+        place.behind.put({"resourceType": "Patient", "id": "twin", "link": [link]})
+        assert await opened() == set()
+        assert [one.purpose for one in place.log("ann")] == ["BTG"] * 7, "refused attempts are logged too"
+        monkeypatch.setattr(CustodianDispatcher, "answer", fail)
+        assert await opened({"offline", "command"}) == set()
+        with place.tables.reading() as rows:
+            assert not MergeRows(rows).group(pid)
+
+        object.__setattr__(consoles.routes.charts, "gateway", PortalGateway(place.url))
+        target = LINKS_TARGET + encode([[(place.running.directory.people, "ann")]]).hex()
+        call = {"account": device.account.hex(), "purpose": "TREAT", "reason": None, "target": target}
+        assert "only the organisation's own services" in (await browser.post("/staff/gateway", json=call)).text
