@@ -108,9 +108,7 @@ class PatientRegistry:
 
         found = await self.read(unchanged)  # Most requests change nothing, and need not wait for the write lock.
         if found is None:
-            found = await self._change_at(system, lambda patients: patients.enrol(system, entries))
-            pids = [one.pid for one in found if one.pid is not None]
-            await self._try_sending([one.pid for one in found if one.pid and one.is_waiting], pids, wait_s)
+            found = await self._enrol_changed(system, entries, wait_s)
         else:
             with trio.move_on_after(wait_s):
                 await self._wait_for_others([one.pid for one in found if one.pid and one.is_waiting])
@@ -119,6 +117,30 @@ class PatientRegistry:
         if found:  # A gateway searches the merged records of the first entry only.
             found[0] = replace(found[0], merged=await self._still_merged(system, found[0]))
         return found
+
+    async def _enrol_changed(
+        self, system: str, entries: Sequence[PatientEntry], wait_s: float
+    ) -> list[EnrolledPatient]:
+        try:
+            found = await self._change_at(system, lambda patients: patients.enrol(system, entries))
+        except StoreError:
+            if not await trio.to_thread.run_sync(self._can_wait, system, entries):
+                raise
+            return await self.read(lambda patients: [patients.describe(system, one) for one in entries])
+        pids = [one.pid for one in found if one.pid is not None]
+        await self._try_sending([one.pid for one in found if one.pid and one.is_waiting], pids, wait_s)
+        return found
+
+    def _can_wait(self, system: str, entries: Sequence[PatientEntry]) -> bool:
+        """Return whether only names or dates of birth are new, and reveal no twin. A later request stores them."""
+        with self._tables.dry_run() as rows:
+            patients = EnrolmentRows(rows, self._custodian)
+            if any(patients.news_in(system, one) == "identity" for one in entries):
+                return False
+            pids = filter(None, (patients.own((system, one.id)) for one in entries))
+            before = {pid: patients.reviews.binding(pid) for pid in pids}
+            patients.enrol(system, entries)
+            return before == {pid: patients.reviews.binding(pid) for pid in before}
 
     async def _change_at(self, system: str, work: Callable[[EnrolmentRows], T]) -> T:
         """Change the patients of a FHIR server. Raises Rejected(E_STATE) if that would enrol known patients again."""

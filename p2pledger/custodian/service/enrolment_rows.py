@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import count, islice
+from typing import Literal
 
 from p2pledger.custodian.people.twins import TwinRows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
@@ -132,18 +133,23 @@ class EnrolmentRows:
 
     def is_current(self, system: str, entry: PatientEntry) -> bool:
         """Return whether `enrol` would change nothing for this entry."""
+        return self.news_in(system, entry) is None
+
+    def news_in(self, system: str, entry: PatientEntry) -> Literal["identity", "details"] | None:
+        """Return whether an entry has news about who the patient is, only a new name or date of birth, or neither."""
         person = self.index.find((system, entry.id))
         if person is None or person.custodian != self.custodian.organisation:
-            return person is not None
+            return "identity" if person is None else None
         added, dropped = self._changed_identifiers(person.pid, system, entry)
-        return not (
+        if (
             added
             or dropped
             or self._changed_listing(person.pid, system, entry) is not None
             or self._changed_links(person.pid, system, entry)
             or any(self.reviews.is_news(one, inherits=inherits) for one, inherits in self._doubts(person.pid, entry))
-            or not self.details.are_current(person.pid, _person_in(entry))
-        )
+        ):
+            return "identity"
+        return None if self.details.are_current(person.pid, _person_in(entry)) else "details"
 
     def enrol(self, system: str, entries: Sequence[PatientEntry]) -> list[EnrolledPatient]:
         """Enrol the patients that are new, unless that is held, and update every patient's identifiers and links."""

@@ -36,6 +36,7 @@ from p2pledger.vault.discovery_wire import ReadEmergencyNote
 from p2pledger.vault.summary_wire import RecordWindow
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.test_emergency_summary import summary
+from tests.unit.gateway.test_staff_readers import break_glass as read_in_emergency
 from tests.unit.portal.test_offline_notes import NOTE, doctor_and_patient, foreseeing_node, open_note  # noqa: F401
 from tests.unit.portal.test_staff_server import consoles_in
 
@@ -278,12 +279,15 @@ async def test_a_link_that_cannot_be_recorded_brings_its_ban_and_no_other(tmp_pa
             MergeRows(rows).decide(pid, stranger.did, is_merged=False)
 
         refuse_writes(monkeypatch)
+        place.behind.put({"resourceType": "Patient", "id": "ann", "name": [{"family": "Newname"}]})
+        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 200
         link_ann_to(place, "harmless", "stranger", "unenrolled")
         assert await opened() == WAYS
         link = {"type": "replaced-by", "other": {"reference": "Patient/harmless"}}
         place.behind.put({"resourceType": "Patient", "id": "twin", "link": [link]})
         assert await opened() == set()
-        assert [one.purpose for one in place.log("ann")] == ["BTG"] * 7, "refused attempts are logged too"
+        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 503
+        assert [one.purpose for one in place.log("ann")] == ["BTG"] * 8, "refused attempts are logged too"
         monkeypatch.setattr(CustodianDispatcher, "answer", fail)
         assert await opened({"offline", "command"}) == set()
         with place.tables.reading() as rows:
