@@ -120,10 +120,18 @@ class UpstreamPatients:
         """
         entries = await self._with_linking(patient)
         read, searched, found = {patient, *(one.id for one in entries)}, set[tuple[str, str]](), None
+        followed = {patient}
         while True:
+            for entry in entries:  # A third record may link to a duplicate, which then shows no trace of it.
+                if entry.id not in followed and len(read) < _RECORDS_MAX:
+                    followed.add(entry.id)
+                    entries += [one for one in await self._with_linking(entry.id) if one.id not in read]
+                    read |= {one.id for one in entries}
             named = {one for entry in entries for one in entry.linked} - searched
             entries += [one for one in await self.with_identifiers(named) if one.id not in read][:LINKS_MAX]
             read, searched = read | {one.id for one in entries}, searched | named
+            if len(read) < _RECORDS_MAX and any(one.id not in followed for one in entries):
+                continue
             wanted = {one for entry in entries for one in (*entry.replaces, *entry.replaced_by)}
             if wanted <= read or len(read) >= _RECORDS_MAX:
                 found = next(iter(await self._enrol_cached(entries, {} if replies is None else replies)), None)
@@ -134,10 +142,7 @@ class UpstreamPatients:
             read |= wanted
 
     async def linked(self, identities: Iterable[Sequence[tuple[str, str]]]) -> ServerPatients:
-        """Read the Patients of some identities, given the identifiers of each, and all that are linked with them.
-
-        This records nothing, and cannot count on the sweep, so it follows every Patient's links in both directions.
-        """
+        """Read the Patients with each identity's identifiers, and all that are linked with them. Record nothing."""
         wanted, found = list[str](), dict[str, DetailedEntry]()
         for identifiers in identities:
             ids = [value for system, value in identifiers if system.removesuffix("/") == self.system.removesuffix("/")]

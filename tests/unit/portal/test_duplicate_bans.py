@@ -261,6 +261,19 @@ def refuse_writes(monkeypatch):
     monkeypatch.setattr(SqliteConnection, "begin_small", begin_read_only)
 
 
+async def test_a_ban_holds_for_the_chart_if_only_its_own_record_links_to_a_duplicate(tmp_path):
+    async with consoles_in(tmp_path, rules=4) as consoles:
+        place = consoles.place
+        await doctor_and_patient(consoles)
+        place.patient("harmless")
+        ban(place, place.patient("twin"))
+        link_ann_to(place, "harmless")
+        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 200
+        link = {"type": "replaced-by", "other": {"reference": "Patient/harmless"}}
+        place.behind.put({"resourceType": "Patient", "id": "twin", "link": [link]})
+        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 403
+
+
 async def test_a_link_that_cannot_be_recorded_brings_its_ban_and_no_other(tmp_path, ways_that_open, monkeypatch):
     async def fail(*_):
         raise Unavailable("the vault service is down")
