@@ -188,6 +188,9 @@ async def test_a_home_without_gateway_settings_has_links_followed_or_doctor_fail
         assert await open_note(consoles, consoles.routes, browser, device, pid) != NOTE
 
         tables._now_s = lambda: time.time() + 86_401
+        with monkeypatch.context() as patch:
+            refuse_writes(patch)
+            assert len(await gateway_bases(tables)) == 2, "no gateway could have announced itself"
         assert not await gateway_bases(tables)
 
 
