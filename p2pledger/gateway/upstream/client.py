@@ -83,6 +83,9 @@ _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
 _LONG_LISTS_MAX, _LONG_LIST_S = 4_096, 60.0
 _EXAMINED_BYTES_MAX = 16 * 1024 * 1024
 _OUTCOME_BYTES_MAX = 64 * 1024
+_HAPI_OFFSET = re.compile(r"[?&]_getpagesoffset=([0-9]{1,12})")
+_HAPI_CUT_MIN = 2_000
+"""With its default pre-fetch thresholds, HAPI cuts no search that has fewer results."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _log = structlog.get_logger()
 _Keyed: TypeAlias = dict[object, ExtractedResource]
@@ -457,17 +460,38 @@ class Upstream:
         if WITHHELD in said:
             self._note_withheld(search.path[0])
         total, time = page.end.head.get("total"), next(values_at(page.end.head, ["meta", "lastUpdated"]), None)
+        next_url, offset = self._next_url(url, page.end), _HAPI_OFFSET.search(url)
+        searched_at = time if isinstance(time, str) else None
+        if next_url is None and offset and await self._is_cut(search, int(offset[1]) + len(page.items), searched_at):
+            _log.warning("upstream_cut_search", type=search.path[0])
+            said.append(failed)
         return ResultPage(
             search,
             with_filters(search.path[0], page.items, search.parameters),
             len(data),
             tuple(dict.fromkeys((*search.warnings, *said))),
-            self._next_url(url, page.end),
+            next_url,
             earlier | {url},
             total if isinstance(total, int) else None,
-            time if isinstance(time, str) else None,
+            searched_at,
             page.notices,
         )
+
+    async def _is_cut(self, search: UpstreamSearch, received: int, searched_at: str | None) -> bool:
+        """Return whether HAPI counts more results than it has sent. At its maximum fetch size, it stops silently."""
+        if received < _HAPI_CUT_MIN or len(search.path) > 1 or search.categories:
+            return False
+        filters = [pair for pair in search.parameters if pair[0] not in ("_sort", "_summary", "_elements")]
+        # Records that were added since the search began are not missing. HAPI takes only one upper limit for the time.
+        if searched_at and all(value.startswith(("ge", "gt")) for name, value in filters if name == "_lastUpdated"):
+            filters.append(("_lastUpdated", f"le{searched_at}"))
+        url = url_below(self.base, search.path, [*filters, ("_summary", "count")])
+        try:
+            return ((await self._result_page(search, url, frozenset())).total or 0) > received
+        except RequestError as failure:
+            if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                raise
+            return False  # A server that never counts must still be able to serve long charts.
 
     def _note_withheld(self, resource_type: str) -> None:
         if self._withheld_types is not None:

@@ -47,6 +47,35 @@ async def test_a_lost_second_page_is_an_error_and_not_an_empty_result(status: in
         await server.records_of(["Flag", "Task"], "ann")
 
 
+def hapi(offset: int, total: int, count_status: int = 200) -> Upstream:
+    """Return a server whose last page has one record at this offset."""
+    bundle = {"resourceType": "Bundle", "type": "searchset", "meta": {"lastUpdated": "2026-01-01T00:00:00Z"}}
+
+    def answer(request: httpx2.Request) -> httpx2.Response:
+        given = dict(request.url.params)
+        if "_summary" in given:
+            assert given == {"patient": "ann", "_lastUpdated": "le2026-01-01T00:00:00Z", "_summary": "count"}
+            return httpx2.Response(count_status, json={**bundle, "total": total})
+        if "_getpages" in given:
+            return httpx2.Response(200, json={**bundle, "entry": [{"resource": flag("b")}]})
+        return page(flag("a"), following=f"{BASE}?_getpages=1&_getpagesoffset={offset}")
+
+    return upstream(answer)
+
+
+@pytest.mark.parametrize("server", [hapi(2_000, 2_002), hapi(2_000, 0, 500)], ids=["cut", "count fails"])
+async def test_no_decision_rests_on_a_search_that_hapi_may_have_cut(server: Upstream) -> None:
+    with pytest.raises(RequestError, match="502"):
+        await server.search(["Flag"], [("patient", "ann")])
+
+
+@pytest.mark.parametrize(
+    "server", [hapi(2_000, 2_001), hapi(2_000, 0, 400), hapi(50, 0, 500)], ids=["complete", "never counts", "short"]
+)
+async def test_other_searches_of_hapi_are_accepted(server: Upstream) -> None:
+    assert len(await server.search(["Flag"], [("patient", "ann")])) == 2
+
+
 async def test_links_with_another_host_name_are_fetched_from_the_configured_host() -> None:
     """A record that the server repeats on its next page is returned once."""
     hosts = []
