@@ -20,7 +20,7 @@ import structlog
 import trio
 from cachetools import LRUCache
 
-from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.imported import read_old_file, remove_imported
 from p2pledger.gateway.people.merge_links import link_targets
 from p2pledger.gateway.search.definitions import values_at
@@ -64,6 +64,8 @@ class ChangedLinks:
         self._since_ms = self._started_ms = int(now_s() * 1000) - _SWEEP_OVERLAP_MS
         self._resume_s = -inf
         """When to try reading the sweeps' position, from which the first search has to begin."""
+        self._after_gap_ms = 0
+        """Where the newer changes begin, while an incomplete search holds the sweeps' position back."""
         self._found, self._lag_ms = 0, int(upstream.traits.index_lag_s * 1000)
 
     async def is_offered(self) -> bool:
@@ -90,7 +92,7 @@ class ChangedLinks:
         began_s, began_ms = trio.current_time(), int(self._now_s() * 1000)
         try:
             with trio.fail_after(_WAIT_S):
-                began_ms = await self._search(self._since_ms, set())
+                began_ms, _ = await self._search(self._since_ms, set())
         except (RequestError, trio.TooSlowError):
             _log.warning("links_not_followed", reason="the search for changed Patients fails or takes long")
             began_s = trio.current_time() + _WAIT_S  # The requests in the queue must not each wait as long.
@@ -126,27 +128,34 @@ class ChangedLinks:
         linking = set[str]()
         if trio.current_time() >= self._refused_until_s:
             swept_ms = await self._swept_ms()
-            began_ms = await self._search(swept_ms, linking)
+            began_ms, is_complete = await self._search(swept_ms, linking)
+            if not is_complete and self._after_gap_ms > swept_ms:
+                await self._search(self._after_gap_ms, linking)
             for patient in sorted(linking):
                 await follow(patient)
+            if not is_complete:
+                self._after_gap_ms = began_ms - _SWEEP_OVERLAP_MS
+                raise RequestError(NO_UPSTREAM)
             position = SweepPosition(since_ms=max(swept_ms, began_ms - _SWEEP_OVERLAP_MS))
             await trio.to_thread.run_sync(self._store.put, _TABLE, {_ROW: msgspec.json.encode(position)})
 
-    async def _search(self, since_ms: int, linking: set[str]) -> int:
-        """Note the links of the Patients that have changed, and add their ids. Return up to when that is done.
+    async def _search(self, since_ms: int, linking: set[str]) -> tuple[int, bool]:
+        """Note the links of the Patients that have changed, and add their ids.
 
+        Return the time up to which the search goes, and whether the server has sent all results.
         The search goes back further by the lag of the server's index, since the last one could not see those changes.
         """
         began_ms, page = int(self._now_s() * 1000), await self._first_page(since_ms - self._lag_ms)
         if page is None:
             self._refused_until_s = trio.current_time() + _REFUSED_FOR_S
             _log.warning("links_not_followed", reason="the upstream server cannot search Patients by _lastUpdated")
-            return since_ms
-        began_ms = _instant_ms(page.searched_at) or began_ms
+            return since_ms, True
+        began_ms, is_complete = _instant_ms(page.searched_at) or began_ms, True
         while page is not None:
             linking.update(self._note(page))
+            is_complete = is_complete and not page.is_incomplete
             page = await self._upstream.next_page(page)
-        return began_ms
+        return began_ms, is_complete
 
     async def _first_page(self, since_ms: int) -> ResultPage | None:
         """Return None if the server refuses the search, or ignores its parameter and so lists every Patient."""

@@ -482,9 +482,15 @@ class Upstream:
         if received < _HAPI_CUT_MIN or len(search.path) > 1 or search.categories:
             return False
         filters = [pair for pair in search.parameters if pair[0] not in ("_sort", "_summary", "_elements")]
-        # Records that were added since the search began are not missing. HAPI takes only one upper limit for the time.
-        if searched_at and all(value.startswith(("ge", "gt")) for name, value in filters if name == "_lastUpdated"):
-            filters.append(("_lastUpdated", f"le{searched_at}"))
+        if searched_at:  # Records that were added since the search began are not missing.
+            earlier = _changed_until(filters, searched_at)
+            if not await self._counts_more(search, earlier, received):
+                return False
+            if {*filters} <= {*earlier}:
+                return True
+        return await self._counts_more(search, filters, received)
+
+    async def _counts_more(self, search: UpstreamSearch, filters: Sequence[tuple[str, str]], received: int) -> bool:
         url = url_below(self.base, search.path, [*filters, ("_summary", "count")])
         try:
             return ((await self._result_page(search, url, frozenset())).total or 0) > received
@@ -601,6 +607,14 @@ class Upstream:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
         headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache", **CONSISTENT}
         return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+
+
+def _changed_until(filters: Sequence[tuple[str, str]], time: str) -> list[tuple[str, str]]:
+    """Replace the upper limit of `_lastUpdated` in these filters, because HAPI takes only one."""
+    others = [pair for pair in filters if pair[0] != "_lastUpdated"]
+    limits = [re.sub(r"^(eq)?(?=[0-9])", "ge", value) for name, value in filters if name == "_lastUpdated"]
+    lower = [("_lastUpdated", value) for value in limits if value.startswith(("ge", "gt", "sa"))]
+    return [*others, *lower, ("_lastUpdated", f"le{time}")]
 
 
 def is_later_page_refused(failure: RequestError) -> bool:

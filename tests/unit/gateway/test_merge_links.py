@@ -9,6 +9,7 @@ import pytest
 from p2pledger.gateway.people.changed_links import ChangedLinks, import_sweep_position
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import ServerTraits
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code
 from p2pledger.store.keys import StoreKeys
 from p2pledger.store.settings import Location
@@ -79,7 +80,7 @@ class Changes:
 
     def __init__(self, folder, *patients, status=200, lag_s=0):
         self.asked, self.followed = [], []
-        entries = [{"resource": one} for one in patients]
+        self.entries = entries = [{"resource": one} for one in patients]
         head = {"resourceType": "Bundle", "type": "searchset", "meta": {"lastUpdated": "2026-01-03T00:00:00Z"}}
 
         def answer(request):
@@ -102,6 +103,21 @@ async def test_a_sweep_continues_where_the_last_run_stopped_by_the_servers_clock
         server = Changes(tmp_path, person("ben"), person("twin", link=by_number("ann")))
         await server.links.sweep(server.follow)
         assert (server.asked, server.followed) == ([since], ["twin"])
+
+
+async def test_an_incomplete_sweep_is_repeated_and_does_not_hold_up_newer_links(tmp_path):
+    (tmp_path / "links.json").write_bytes(RECORDED_POSITION)
+    server = Changes(tmp_path, person("twin", link=by_number("ann")))
+    outcome = {"resourceType": "OperationOutcome", "issue": [{"severity": "warning", "code": "incomplete"}]}
+    server.entries.append({"resource": outcome, "search": {"mode": "outcome"}})
+    for _ in range(2):
+        with pytest.raises(RequestError, match="502"):
+            await server.links.sweep(server.follow)
+    server.entries.pop()
+    for _ in range(2):
+        await server.links.sweep(server.follow)
+    old, new = "ge2026-01-01T00:00:00Z", "ge2026-01-02T23:59:00Z"
+    assert (server.asked, server.followed) == ([old, old, new, old, new], ["twin"] * 4)
 
 
 async def test_a_new_gateway_searches_from_where_the_sweeps_have_got_once_it_can_read_that(tmp_path, mock_clock):

@@ -76,6 +76,31 @@ async def test_other_searches_of_hapi_are_accepted(server: Upstream) -> None:
     assert len(await server.search(["Flag"], [("patient", "ann")])) == 2
 
 
+@pytest.mark.parametrize(
+    ("limit", "counts", "is_cut"),
+    [
+        ("lt2030", {"lt2030": 2_002, "le2026-01-01": 2_001}, False),
+        ("2026", {"2026": 2_002, "ge2026 le2026-01-01": 2_001}, False),
+        ("lt2020", {"lt2020": 2_001, "le2026-01-01": 3_000}, False),
+        ("lt2020", {"lt2020": 2_002, "le2026-01-01": 3_000}, True),
+    ],
+)
+async def test_records_after_a_search_or_its_time_limit_are_not_missing(
+    limit: str, counts: dict[str, int], is_cut: bool
+) -> None:
+    bundle = {"resourceType": "Bundle", "type": "searchset", "meta": {"lastUpdated": "2026-01-01"}}
+
+    def answer(request: httpx2.Request) -> httpx2.Response:
+        given = request.url.params
+        if "_summary" in given:
+            return httpx2.Response(200, json={**bundle, "total": counts[" ".join(given.get_list("_lastUpdated"))]})
+        if "_getpages" in given:
+            return httpx2.Response(200, json={**bundle, "entry": [{"resource": flag("b")}]})
+        return page(flag("a"), following=f"{BASE}?_getpages=1&_getpagesoffset=2000")
+
+    assert bool((await upstream(answer).find(["Flag"], [("_lastUpdated", limit)])).warnings) == is_cut
+
+
 async def test_links_with_another_host_name_are_fetched_from_the_configured_host() -> None:
     """A record that the server repeats on its next page is returned once."""
     hosts = []
