@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+import structlog
 import trio
 
 from p2pledger.gateway.disclosure import gate
@@ -30,6 +31,7 @@ from p2pledger.primitives.errors import Code, PeerFault, Rejected, StoreError, U
 from p2pledger.vault.custodian_wire import PID_SYSTEM, PreparedReply
 from p2pledger.vault.judge_wire import ServerPatients
 
+_log = structlog.get_logger()
 _TRIES = 3
 """How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
 _LINKS_S = changed_links.DELAY_MAX_S + 1.0
@@ -97,6 +99,8 @@ class EmergencySummaries:
                     merged = (await directory.chart(pid)).judge.rule.held.merged
                     others = [await directory.custodian.identifiers(PID_SYSTEM, one.pid.hex()) for _, one in merged]
                     found = await directory.enrolment.linked([[(directory.people, patient)], *others])
+        if found is None:
+            _log.warning("links_not_followed", reason="the search for linked Patients fails or takes long")
         return found
 
     async def _plan(self, requester: Requester, pid: bytes, found: ServerPatients | None) -> list[Request]:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
@@ -32,6 +33,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
 
+_log = structlog.get_logger()
 _FURTHER_S, _UNKNOWN_S = 3.0, 20.0
 """How long the FHIR server may take to add to the patients who have a number, and to find the first."""
 
@@ -116,11 +118,14 @@ class Employer:
     async def follow_links(self, pid: bytes) -> Sequence[bytes]:
         """Have the gateways look for a patient's merges, and return the duplicates whose bans hold too.
 
-        Their failure is ignored, because an emergency must open while the gateway or the FHIR server is down.
+        Their failure is only logged, because an emergency must open while the gateway or the FHIR server is down.
         """
         if not (bases := await gateway_bases(self.tables, "" if self.gateway is None else self.gateway.base)):
             return ()
-        return (await self._enrolment().follow_links(bases, self.outgoing, pid, self.ledger().time.now_ms())).linked
+        linked, failure = await self._enrolment().follow_links(bases, self.outgoing, pid, self.ledger().time.now_ms())
+        if failure:
+            _log.warning("links_not_followed", reason=failure)
+        return linked
 
     def _enrolment(self) -> GatewayEnrolment:
         wallet = self.wallet()
