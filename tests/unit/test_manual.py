@@ -128,14 +128,19 @@ def test_the_contents_list_every_page():
     """A page that is missing there is in no menu of the site either."""
     contents = ROOT / "docs" / "README.md"
     listed = {(contents.parent / path).resolve() for path, _ in LINK.findall(contents.read_text())}
-    pages = {page.resolve() for page in contents.parent.rglob("*.md") if page.parent != REDIRECTS}
+    pages = {page.resolve() for page in contents.parent.rglob("*.md")} - REDIRECTS
     assert pages - listed == {contents.resolve()}
 
 
-REDIRECTS = ROOT / "docs" / "guides"
+REDIRECTS = {
+    page.resolve()
+    for pattern in ("guides/*.md", "gateway.md", "operations.md", "running.md")
+    for page in (ROOT / "docs").glob(pattern)
+}
 RELEASED_LINKS = [
     "consents.md",
     "decisions.md",
+    "gateway.md",
     "guides/access-log.md",
     "guides/adt.md",
     "guides/application.md",
@@ -159,16 +164,18 @@ RELEASED_LINKS = [
     "guides/vault.md",
     "guides/vitals.md",
     "leases.md",
+    "operations.md",
     "protocol.md",
     "records.md",
     "reference/codes.md",
     "reference/formats.md",
     "reference/gateway-settings.md",
     "reference/http-api.md",
+    "running.md",
     "threats.md",
     "tutorial.md",
 ]
-"""What the code, alerting rules and systemd units of release 0.4.0 point to."""
+"""What the code, alerting rules and systemd units of release 0.4.0 point to, and the messages of earlier releases."""
 
 
 @pytest.mark.parametrize("link", RELEASED_LINKS)
@@ -177,12 +184,12 @@ def test_a_released_link_leads_somewhere(link):
     page = ROOT / "docs" / path
     assert page.exists()
     assert not anchor or anchor in anchors(page)
-    assert page.parent != REDIRECTS or LINK.search(page.read_text())
+    assert page.resolve() not in REDIRECTS or LINK.search(page.read_text())
 
 
 def test_no_page_links_to_a_redirect():
     targets = {(page.parent / path).resolve() for page in PAGES for path, _ in LINK.findall(page.read_text())}
-    assert {target.name for target in targets if target.parent == REDIRECTS.resolve()} == set()
+    assert targets & REDIRECTS == set()
 
 
 SIBLINGS = [
