@@ -30,10 +30,17 @@ EXTENDED := applications simulate-all peer-checks protocol-experiment mutants mo
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: collect exhaustive test-package package-tools applications remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: collect exhaustive test-package package-tools applications remote test-remote test-containers help help-all docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
-help:  ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
+DAILY := demo gateway format test test-fast test-full test-system simulate pages reference docs bench
+DESCRIBE = sed -E 's/:.*\#\# /\t/' | expand -t 20
+
+help:  ## list the targets of daily work
+	@for target in $(DAILY) help-all; do grep -hE "^$$target:.*##" $(MAKEFILE_LIST); done | $(DESCRIBE)
+
+help-all: help  ## list the other targets too
+	@echo
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | grep -v $(patsubst %,-e '^%:',$(DAILY) help-all) | $(DESCRIBE) | sort
 
 $(VENV)/.runtime: requirements/runtime.txt
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "Python 3.11 or newer is needed, this is " + sys.version.split()[0] + "; set PYTHON=/path/to/python3.11")'
