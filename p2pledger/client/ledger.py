@@ -36,6 +36,7 @@ from p2pledger.health.access.break_glass import EmergencyAccess, decode_emergenc
 from p2pledger.health.access.log import EMPTY, decode_head
 from p2pledger.health.consent.contracts import Consent, decode_consent
 from p2pledger.health.consent.restrictions import Restrict
+from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
@@ -393,6 +394,10 @@ class LedgerClient(Submitter):
             return (await self.ask_unverified(GetCurrent(_ID, key), CurrentReply)).value
         except Unavailable:
             return (await self.state(key))[1]
+
+    async def identity(self, did: bytes) -> Identity | None:
+        """Return the identity with this id, or None if there is none. Like `current`, it comes without a proof."""
+        return decode_identity(await self.current(state_keys.identity(did)))
 
     async def cached_state(self, key: bytes) -> tuple[Height, bytes | None]:
         """Return (checkpoint height, value) for a state key, from a cache of verified values if possible.

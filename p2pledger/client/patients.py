@@ -13,7 +13,6 @@ from p2pledger.health.consent.restrictions import Restrict, decode_detail
 from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
-from p2pledger.health.identity.directory import Identity
 from p2pledger.health.policies.conditions import decode_conditions
 from p2pledger.health_wire.api import ConsentsReply, GetConsents
 from p2pledger.health_wire.patient_api import (
@@ -23,8 +22,6 @@ from p2pledger.health_wire.patient_api import (
     IdentityState,
     MergedConsentsReply,
 )
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import Bytes16
 
@@ -59,11 +56,10 @@ async def _without_policies(ledger: LedgerClient, pid: bytes, unconfirmed: Seque
     with_forms = next((one.pid for one in identities if decode_status(one.status).paper), None)
     if with_forms is None:
         return decode_consents(MergedConsentsReply(0, identities, None, None))
-    policy, data = await ledger.current(state_keys.PAPER_POLICY), await ledger.current(state_keys.identity(with_forms))
-    if data is None:
+    policy, patient = await ledger.current(state_keys.PAPER_POLICY), await ledger.identity(with_forms)
+    if patient is None:
         raise Rejected(Code.E_NOT_FOUND, f"there is no patient {with_forms.hex()}")
-    custodian = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).organisation
-    return decode_consents(MergedConsentsReply(0, identities, policy, custodian))
+    return decode_consents(MergedConsentsReply(0, identities, policy, patient.organisation))
 
 
 async def _identity_state(ledger: LedgerClient, pid: bytes) -> IdentityState:

@@ -11,13 +11,11 @@ from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import state_keys
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.health_wire.dry_run_api import CheckPolicies, PoliciesReply
 from p2pledger.judge.chain_judge import CopiedChain
 from p2pledger.judge.readers import Applicant
 from p2pledger.judge.state_copy import StateCopy
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import Bytes16
 
 NOBODY = Bytes16(bytes(16))
@@ -45,8 +43,7 @@ async def own_row(ledger: LedgerClient, key: bytes, max_age_s: float = 0) -> byt
 
 async def own_patient(ledger: LedgerClient, organisation: bytes, pid: bytes) -> Identity | None:
     """Return the identity of one of this organisation's patients, or None for any other pid."""
-    data = await own_row(ledger, state_keys.identity(pid))
-    found = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+    found = decode_identity(await own_row(ledger, state_keys.identity(pid)))
     return found if found is not None and (found.kind, found.organisation) == ("patient", organisation) else None
 
 

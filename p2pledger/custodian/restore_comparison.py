@@ -28,11 +28,10 @@ from p2pledger.health.consent.contracts import load_all
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity.credentials import Credential, credentials_of
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
-from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.state.view import StateView
 from p2pledger.store.restores import UNKNOWN_AGE, BackupMark
 
@@ -114,8 +113,8 @@ def identities_of(organisation: bytes, state: StateView) -> Iterator[Identity]:
     """Yield an organisation's patients and staff."""
     for _, data in state.scan(state_keys.IDENTITY):
         if organisation in data:  # Most identities are other members', and need not be decoded.
-            found = decode(Identity, data, STATE_VALUE_BYTES_MAX)
-            if found.organisation == organisation:
+            found = decode_identity(data)
+            if found is not None and found.organisation == organisation:
                 yield found
 
 

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator
 import trio
 
 from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity, KeyOwner
+from p2pledger.health.identity.directory import Identity, KeyOwner, decode_identity
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import decode, encode
@@ -45,7 +45,7 @@ async def patient_with_key(caller: AccountKey, current: Current, now_ms: int) ->
     """Return the patient who may read with this key now. Raises Rejected, as `OwnRecords.answer` describes."""
     owner = await current(state_keys.key_owner(caller))
     found = owner and await current(state_keys.identity(decode(KeyOwner, owner, STATE_VALUE_BYTES_MAX).id))
-    identity = decode(Identity, found, STATE_VALUE_BYTES_MAX) if found else None
+    identity = decode_identity(found)
     if identity is None or identity.kind != "patient" or identity.key != caller:
         raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
     if identity.is_suspended:

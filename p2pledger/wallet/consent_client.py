@@ -14,7 +14,7 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.credentials import Credential
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import decode_identity
 from p2pledger.health.vocabulary import Role
 from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState, IdentityState, MergedConsentsReply
 from p2pledger.primitives import limits
@@ -57,8 +57,7 @@ async def situation_of(
 
 async def staff_member(ledger: LedgerClient, did: bytes) -> Reader | None:
     """Return a staff member's employer, and their current roles and groups, or None if there is no such person."""
-    data = await _visible(ledger, state_keys.identity(did))
-    person = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+    person = decode_identity(await _visible(ledger, state_keys.identity(did)))
     if person is None or person.kind == "patient":
         return None
     stored = [await ledger.current(state_keys.credential(did, role)) for role in get_args(Role)]
@@ -84,8 +83,7 @@ async def _visible_consents(ledger: LedgerClient, pid: bytes) -> tuple[PatientCo
     if any(decode_status(one.status).paper for one in identities):
         policy = await ledger.current(state_keys.PAPER_POLICY)
         stored = [await _visible(ledger, state_keys.identity(one.pid)) for one in identities]
-        patients = (decode(Identity, one, limits.STATE_VALUE_BYTES_MAX) for one in stored if one is not None)
-        custodian = next((one.organisation for one in patients), None)
+        custodian = next((one.organisation for one in map(decode_identity, stored) if one is not None), None)
     held = decode_consents(MergedConsentsReply(0, tuple(identities), policy, custodian))
     return held, 1 + len(merged) - len(identities), False
 

@@ -15,7 +15,7 @@ from p2pledger.client.ledger import AccountRole, LedgerClient, Receipt
 from p2pledger.client.patients import merged_statuses, visible_status
 from p2pledger.health import state_keys
 from p2pledger.health.identity.credentials import Credential
-from p2pledger.health.identity.directory import Identity, KeyPeriod, KeyRotate
+from p2pledger.health.identity.directory import KeyPeriod, KeyRotate, decode_identity
 from p2pledger.health.queries import STRANGER
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives import limits
@@ -170,9 +170,9 @@ async def as_known(ledger: LedgerClient, one: RegisteredIdentity) -> dict[str, o
         height, data = await ledger.state(state_keys.identity(one.persona.did))
     except Unavailable as error:
         return {"key since": None, "may act as": f"not proven yet: {error}"}
-    if data is None:
+    identity = decode_identity(data)
+    if identity is None:
         return {"key since": f"after height {height}", "may act as": f"not proven before the checkpoint after {height}"}
-    identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
     _, period = await ledger.state(state_keys.key_period(identity.did, identity.periods))
     since = None if period is None else decode(KeyPeriod, period, limits.STATE_VALUE_BYTES_MAX).since
     roles = []

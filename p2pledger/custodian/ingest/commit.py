@@ -12,7 +12,7 @@ from p2pledger.client.threshold_keys import newest_table
 from p2pledger.custodian.ingest.reingest import supersede_operations
 from p2pledger.custodian.ingest.seal import Capsules, PreparedBatch, batch_operation
 from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import decode_identity
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import HolderRegister
@@ -35,12 +35,11 @@ async def patient_of(ledger: LedgerClient, pid: bytes, box: bytes | None = None)
     """
     key = state_keys.identity(pid)
     is_new = box is not None and (await ledger.state(key))[1] is None
-    data = await ledger.current(key) if is_new else (await fresh_state(ledger, key))[1]
-    if data is None:
+    identity = decode_identity(await ledger.current(key) if is_new else (await fresh_state(ledger, key))[1])
+    if identity is None:
         if box is None:
             raise Rejected(Code.E_NOT_FOUND, f"the chain has no patient {pid.hex()}")
         return Patient(pid, box)
-    identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
     if identity.kind != "patient":
         raise InvalidInput(f"{pid.hex()} is a {identity.kind}, not a patient")
     if box not in (None, identity.box):

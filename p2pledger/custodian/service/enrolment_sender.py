@@ -16,10 +16,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.enrolment_rows import WAITING, EnrolmentRows
 from p2pledger.custodian.service.patient_merges import UNSENT, Duplicate, MergeRows
-from p2pledger.health import state_keys
 from p2pledger.health.enrolment.contracts import PatientConvert, PatientEnrol
 from p2pledger.health.enrolment.merges import PatientMerge, PatientSeparate
-from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected, Unavailable
@@ -114,8 +112,7 @@ class EnrolmentSender:
         return ledger.sponsor(keys.signing, keys.registration("patient", CUSTODIAL))
 
     async def _is_registered(self, pid: bytes) -> bool:
-        data = await self.ledger().current(state_keys.identity(pid))
-        found = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        found = await self.ledger().identity(pid)
         return found is not None and (found.kind, found.organisation) == ("patient", self.custodian.organisation)
 
     async def convert(self, pids: Sequence[bytes]) -> None:
@@ -137,8 +134,7 @@ class EnrolmentSender:
         await self._remove(TO_CONVERT, pids)
 
     async def _is_converted(self, pid: bytes) -> bool:
-        data = await self.ledger().current(state_keys.identity(pid))
-        found = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        found = await self.ledger().identity(pid)
         return found is not None and found.key != custodial_persona(self.custodian, pid).account
 
     async def _remove(self, table: str, names: Sequence[bytes]) -> None:

@@ -9,10 +9,6 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.service.patient_index import Identifier, Person
 from p2pledger.custodian.service.patient_reviews import Review
-from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import P2PLedgerError
 
 _IN_FLIGHT = 8
@@ -55,11 +51,10 @@ async def unregistered(ledger: LedgerClient, people: Iterable[Person]) -> list[P
         while left and not failures:
             person = left.pop()
             try:
-                data = await ledger.current(state_keys.identity(person.pid))
+                found = await ledger.identity(person.pid)
             except P2PLedgerError as error:
                 failures.append(error)
                 return
-            found = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
             if found is None or (found.kind, found.organisation) != ("patient", person.custodian):
                 unknown.append(person)
 

@@ -39,7 +39,6 @@ from p2pledger.fhir.file_contents import part_ids, without_content
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives import limits
@@ -239,8 +238,7 @@ class RecordIntake:
 
     async def _patient(self, pid: bytes) -> Patient:
         """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND)."""
-        data = await self.ledger().current(state_keys.identity(pid))
-        identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        identity = await self.ledger().identity(pid)
         if identity is None or identity.kind != "patient":
             raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")
         return Patient(pid, identity.box)

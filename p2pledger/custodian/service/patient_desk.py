@@ -31,7 +31,6 @@ from p2pledger.health.enrolment.claims import ClaimOffer
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.paper import PaperConsent, PaperWithdraw
 from p2pledger.health.enrolment.policy import decode_policy
-from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import RevokeReason
 from p2pledger.judge.merged_charts import closing_denials
 from p2pledger.primitives import limits
@@ -81,20 +80,19 @@ class PatientDesk:
             number = TypedNumber(*patient) if isinstance(patient, tuple) else patient
             found = await trio.to_thread.run_sync(PatientDirectory(self.tables, self.custodian).find, number)
             return only_one([one for one in found if one.is_ours]) or (number.pid and await self.find(number.pid))
-        data = await self.ledger.current(state_keys.identity(patient))
-        if data is None:
+        identity = await self.ledger.identity(patient)
+        if identity is None:
             return next(iter(await self.registry.waiting([patient])), None)
-        identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
         return patient if (identity.kind, identity.organisation) == ("patient", self.custodian.organisation) else None
 
     async def state_of(self, pid: bytes) -> str:
         """Describe in words whether a patient is enrolled, has claimed their record, or has their own wallet."""
-        data, status = await self.ledger.current(state_keys.identity(pid)), await patient_status(self.ledger, pid)
-        if data is None:
+        identity, status = await self.ledger.identity(pid), await patient_status(self.ledger, pid)
+        if identity is None:
             return "enrolled here; the chain has yet to confirm it"
         if status.enrolled_ms is not None:
             return "enrolled, not claimed" if status.claimed_ms is None else f"claimed {moment(status.claimed_ms)}"
-        if decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).attestation_commit == CUSTODIAL:
+        if identity.attestation_commit == CUSTODIAL:
             return "enrolled, not claimed; this organisation holds the key until the upgrade to protocol version 3"
         return "registered with the patient's own wallet"
 

@@ -20,12 +20,10 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.execution import keys as accounts
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.fhir.pcf import NamedReference, PcfConsent, read_consent
-from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import PermissionDetail, Restrict
-from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.health.registry import decode_operations
 from p2pledger.primitives import limits
@@ -156,10 +154,10 @@ class Proposals:
         if not waiting:
             return ()
         ledger = self.ledger()
-        data = await ledger.current(state_keys.identity(pid))
-        if data is None:
+        patient = await ledger.identity(pid)
+        if patient is None:
             raise Rejected(Code.E_NOT_FOUND, "this patient is not registered on the chain")
-        signer, found = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key, list[ProposedConsent]()
+        signer, found = patient.key, list[ProposedConsent]()
         number = await ledger.current(accounts.account(signer))
         window = None if number is None else await ledger.current(accounts.nonces(decode(int, number, 5)))
         used = EMPTY if window is None else UsedNumbers.decode(window)
@@ -201,8 +199,8 @@ class Proposals:
         found = bytes.fromhex(name)
         if kind == "organisation":
             return found if found in await self.ledger().organisations() else None
-        data = await self.ledger().current(state_keys.identity(found)) if kind == "person" else None
-        is_reader = data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).kind != "patient"
+        person = await self.ledger().identity(found) if kind == "person" else None
+        is_reader = person is not None and person.kind != "patient"
         return found if is_reader else None
 
     async def _require_in_force(self, pid: bytes, consent_id: bytes) -> PatientConsents:

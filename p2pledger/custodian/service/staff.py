@@ -33,10 +33,10 @@ from p2pledger.health.identity.directory import (
     IdentityRegister,
     IdentityResume,
     IdentitySuspend,
+    decode_identity,
     identity_by_key,
 )
 from p2pledger.moved import names_of
-from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
@@ -395,8 +395,7 @@ class Staff:
         return identity is not None and not identity.is_suspended
 
     async def _identity(self, person: Enrolled) -> Identity | None:
-        data = await own_row(self.ledger(), state_keys.identity(person.did))
-        return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        return decode_identity(await own_row(self.ledger(), state_keys.identity(person.did)))
 
     async def _update_credential(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
         """Update a person's credential to match the staff list, and return when to check again."""

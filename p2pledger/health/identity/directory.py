@@ -222,6 +222,11 @@ def key_owner(account: AccountKey, state: StateView) -> KeyOwner | None:
     return None if data is None else _stored_owner(data)
 
 
+def decode_identity(data: bytes | None) -> Identity | None:
+    """Decode the value of an identity's state key, as a node has sent it. Raises InvalidInput."""
+    return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+
+
 def identity_of(did: bytes, state: StateView) -> Identity | None:
     """Return the identity with this did, or None."""
     data = state.get(state_keys.identity(did))

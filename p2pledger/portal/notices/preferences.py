@@ -14,7 +14,6 @@ from msgspec import Meta
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.i18n import LANGUAGES
 from p2pledger.moved import names_of
@@ -139,10 +138,9 @@ class PreferenceHandler:
 
     async def _key_of(self, pid: bytes) -> bytes | None:
         """Return the signing key of one of our patients, or None if they are unknown, suspended or revoked."""
-        data = await self.ledger.current(state_keys.identity(pid))
-        if data is None:
+        identity = await self.ledger.identity(pid)
+        if identity is None:
             return None
-        identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
         is_ours = identity.kind == "patient" and identity.organisation == self.organisation
         return identity.key if is_ours and not identity.is_suspended and identity.revoked is None else None
 
