@@ -1243,6 +1243,7 @@ NAMES: dict[str, str] = {
     "fhir.code_tables.read_value_set": "fhir.own_tables.read_value_set",
     "fhir.inheritance.REFERRERS": "gateway.labels.referrers.REFERRERS",
     "gateway.disclosure.decisions.SIGNED_FOR_S": "gateway.disclosure.journal.signed_access.SIGNED_FOR_S",
+    "demo.participants.DAY_MS": "primitives.durations.DAY_MS",
     "sim.history.TEXT_MAX": "sim.notation.TEXT_MAX",
 }
 """Names that were renamed, or that left a module which still exists. A row also covers the old paths of its module."""

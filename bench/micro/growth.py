@@ -19,10 +19,10 @@ from bench.micro.disk import ORGANISATIONS, bytes_on_disk
 from bench.population import PlannedTransaction, Population
 from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.population import DAY_MS
 from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.retention import Retention
 from p2pledger.node.home.home import Home
+from p2pledger.primitives.durations import DAY_MS
 
 BLOCK, STEP = 200, 1_000
 """The transactions in a block, and those between two steps of the clock."""

@@ -15,13 +15,14 @@ from msgspec.structs import replace
 from bench.micro.blocks import BLOCK, prepare
 from p2pledger.chain.transaction import sign
 from p2pledger.contracts.parser import translate
-from p2pledger.demo.population import DAY_MS, Patient, Sender
+from p2pledger.demo.population import Patient, Sender
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.access import log
 from p2pledger.health.deployed.changes import Deploy
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.primitives.codec import Record
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
 from p2pledger.wallet.consents import request_access
 

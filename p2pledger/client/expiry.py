@@ -15,10 +15,10 @@ from cryptography import x509
 from p2pledger.client.doctor import DoctorFinding
 from p2pledger.client.times import day
 from p2pledger.moved import names_of
+from p2pledger.primitives.durations import DAY_MS
 
 WRONG_DAYS, NOTE_DAYS = 7, 21
 """Expiry within these many days is a fault or a note. Automatic renewal normally happens 30 days before."""
-_DAY_MS = 86_400_000
 _CONNECT_S = 3.0
 _FILE_BYTES_MAX = 1024 * 1024
 _RENEW = "renew it, for example with 'certbot renew'; a proxy must then reload it"
@@ -35,7 +35,7 @@ class Expiry:
 
     def days_left(self, now_ms: int) -> int | None:
         """Return the number of whole days until expiry (negative once expired), or None if it is unknown."""
-        return None if self.until_ms is None else (self.until_ms - now_ms) // _DAY_MS
+        return None if self.until_ms is None else (self.until_ms - now_ms) // DAY_MS
 
 
 def expiry_of(place: str) -> Expiry:

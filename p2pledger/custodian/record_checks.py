@@ -22,6 +22,7 @@ from p2pledger.health.identity.directory import Organisation
 from p2pledger.node.home.home import Home, load_seed
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, UnusableStore
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.records.vault import Vault
@@ -30,7 +31,6 @@ from p2pledger.storage.home_lock import holder_of
 SAMPLE = 8
 """The number of record batches that are tried. `vault audit` is the thorough check."""
 BACKUP_DAYS_MAX = 7
-_DAY_MS = 24 * 3600 * 1000
 _ANSWER_S = 10.0
 
 
@@ -146,7 +146,7 @@ async def _check_service(health: Checkup, home: Home) -> None:
 
 def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
     sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
-    days = (now_ms - sets[-1].created_ms) // _DAY_MS if sets else None
+    days = (now_ms - sets[-1].created_ms) // DAY_MS if sets else None
     if days is None or days > BACKUP_DAYS_MAX:
         reason = "its vault has no backup" if days is None else f"its vault's newest backup is {days} days old"
         health.note(reason, "run 'p2pledger member backup --to FOLDER' every day")

@@ -23,7 +23,7 @@ from p2pledger.custodian.service.database import open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
-from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_ms
+from p2pledger.demo.participants import MEMBERS, PATIENCE_S, A, B, now_ms
 from p2pledger.demo.ports import reserve_any
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
@@ -33,6 +33,7 @@ from p2pledger.gateway.serve import run
 from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, open_custodian_client, store_consent_cards
 from p2pledger.http.server import serve_at
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress

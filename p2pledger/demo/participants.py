@@ -13,6 +13,7 @@ from p2pledger.client.ledger import LedgerClient, Receipt, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.narrator import Narrator
 from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Millis
@@ -21,7 +22,6 @@ from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys
 
 A, B, INSURER, AGENCY = "City Hospital", "Lakeside Hospital", "Mutual Health Insurance", "Health Data Agency"
 MEMBERS = ((A, "hospital"), (B, "hospital"), (INSURER, "insurer"), (AGENCY, "agency"))
-DAY_MS = 24 * 3600 * 1000
 PATIENCE_S = 60.0
 T = TypeVar("T")
 
@@ -119,3 +119,6 @@ async def refusal(attempt: Awaitable[object]) -> Code:
     except (Refused, Rejected) as error:
         return error.code
     return Code.OK
+
+
+__getattr__ = names_of(__name__)

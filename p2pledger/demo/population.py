@@ -29,12 +29,12 @@ from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 
 READERS_PER_ORGANISATION = 4
-DAY_MS = 24 * 3600 * 1000
 HEALTH_MIX: tuple[tuple[str, int], ...] = (
     ("access", 60),
     ("record", 20),

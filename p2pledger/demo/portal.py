@@ -11,12 +11,13 @@ from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.erasure_letters import ErasureLetters
 from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.keys import generate_threshold_key
-from p2pledger.demo.participants import DAY_MS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.participants import A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.records import ingest
 from p2pledger.demo.staff import tables_of
 from p2pledger.health.identity.credentials import Group
 from p2pledger.portal.names import sign_names
 from p2pledger.portal.reasons import reason_file
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import Manifest, compartments_of

@@ -12,7 +12,8 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import ProcessFailed
-from p2pledger.demo.participants import DAY_MS, A, DemoStage, client_of, now_ms
+from p2pledger.demo.participants import A, DemoStage, client_of, now_ms
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.essentials import essential_handles, essentials_with
 from p2pledger.records.manifest import compartments_of

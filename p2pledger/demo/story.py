@@ -17,7 +17,7 @@ from p2pledger.demo.erasure import erase
 from p2pledger.demo.failure import kill_the_primary
 from p2pledger.demo.keys import generate_threshold_key, try_stolen_homes
 from p2pledger.demo.narrator import Narrator
-from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.participants import AGENCY, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.policy import vote_and_deny
 from p2pledger.demo.proof import compare_stores, read_log, verify_offline
 from p2pledger.demo.record_access import Read, read_after_the_end, read_allergies
@@ -27,6 +27,7 @@ from p2pledger.demo.service import vault_service
 from p2pledger.demo.wallet_recovery import recover
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis
 from p2pledger.records.manifest import Manifest, SealedRecord, compartments_of, open_manifest

@@ -7,7 +7,8 @@ from random import Random
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import sign
-from p2pledger.demo.population import DAY_MS, Organisation, PlannedTransaction, Sender
+from p2pledger.demo.population import Organisation, PlannedTransaction, Sender
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Millis
 from p2pledger.sim.workload import Workload

@@ -6,9 +6,9 @@ millisecond.
 
 import re
 
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 
-DAY_MS = 86_400_000
 _TIME = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,3})\d*)?(Z|[+-](?:0\d|1[0-4]):[0-5]\d))?)?)?",
     re.ASCII,

@@ -22,8 +22,9 @@ from typing import Any, Literal
 
 from p2pledger.fhir.clinical_dates import MONTH_FIRST, MONTH_LAST
 from p2pledger.fhir.compartments import ResourceClass, only_class_of
-from p2pledger.fhir.dates import DAY_MS, civil, instants
+from p2pledger.fhir.dates import civil, instants
 from p2pledger.fhir.sensitivity import LABELS, SENSITIVE, Label, excluded, within
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
 from p2pledger.primitives.text import text_of

@@ -18,6 +18,7 @@ from pathlib import Path
 from p2pledger.chain.receipt import ChainReceipt, Executed
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height, TransactionId
 from p2pledger.storage.files import sync_folder
@@ -27,7 +28,6 @@ IN_MEMORY_MAX = 20_000
 """Without a file, a call that has a receipt is forgotten after this many later calls."""
 DAYS_DEFAULT, DAYS_MIN, DAYS_MAX = 90, 30, 36_500
 """How long a call is remembered after its receipt was stored."""
-_DAY_MS = 86_400_000
 _FORGET_AT_ONCE = 100
 """Each receipt removes at most this many old calls, so that no call waits for a long backlog."""
 _WAIT_S = 30.0
@@ -112,7 +112,7 @@ class CallJournal:
             store.execute("UPDATE calls SET executed = ?, tx = ?, settled_ms = ? WHERE id = ?", change)
             store.execute(
                 "DELETE FROM calls WHERE rowid IN (SELECT rowid FROM calls WHERE settled_ms < ? LIMIT ?)",
-                (earlier_ms - self.days * _DAY_MS, _FORGET_AT_ONCE),
+                (earlier_ms - self.days * DAY_MS, _FORGET_AT_ONCE),
             )
 
     def refuse_unsigned(self, call_id: str, code: int) -> JournalEntry:

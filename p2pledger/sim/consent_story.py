@@ -40,7 +40,7 @@ from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.health.identity.directory import IdentityRegister, IdentityResume, IdentitySuspend
 from p2pledger.health.registry import decode_event
 from p2pledger.health.vocabulary import IdentityKind, Role
-from p2pledger.primitives import limits
+from p2pledger.primitives import durations, limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
@@ -53,7 +53,7 @@ from p2pledger.sim.faults import Faults
 from p2pledger.sim.script import Instruction, Reconnect, Split
 from p2pledger.sim.world import World
 
-DAY_MS = 86_400_000
+DAY_MS = durations.DAY_MS  # Users' tests import it from here.
 PATIENCE_MS = 60_000
 """How long a story waits for a receipt, in virtual time."""
 RESEND_MS = 1_000

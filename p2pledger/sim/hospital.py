@@ -26,6 +26,7 @@ from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.vocabulary import IdentityKind
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
 from p2pledger.rules import KNOWN
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     from p2pledger.sim.world import World
     from p2pledger.state.view import StateView
 
-DAY_MS = 24 * HOUR_MS
 _FOR_EVER = Millis(WALL_START_MS + 36_500 * DAY_MS)
 _JUMPS_MS = (HOUR_MS, HOUR_MS, DAY_MS, 6 * DAY_MS + 23 * HOUR_MS, 7 * DAY_MS, 7 * DAY_MS, 30 * DAY_MS)
 """The steps in which time passes. Together they often end in the hour before or after an access expires."""

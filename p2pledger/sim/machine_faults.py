@@ -16,6 +16,7 @@ from p2pledger.chain.validators import faults
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
 from p2pledger.engine.sync import Unproven, check_range
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Epoch, Height, ValidatorId, View
 from p2pledger.sim import members
 from p2pledger.sim.checker import InvariantBroken
@@ -50,7 +51,7 @@ runs exceed the production limit.
 """
 WORK_MS = (20, 80)
 """The range of the initial time between two submitted transactions. The time grows during a long wait."""
-HOUR_MS, DAY_MS = 3_600_000, 86_400_000
+HOUR_MS = 3_600_000
 QUIET_MS = 1_000
 """The time that a reliable network needs to decide all submitted transactions."""
 FIRST_HEIGHTS = 12

@@ -10,7 +10,7 @@ from typing import Any
 from playwright.sync_api import Browser
 
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.demo.participants import DAY_MS, A, B, DemoStage, all_clients, enter, now_ms
+from p2pledger.demo.participants import A, B, DemoStage, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.r4_server import R4Server
 from p2pledger.demo.reference.browsing import approving_devices, cluster_of
@@ -25,6 +25,7 @@ from p2pledger.demo.staff import (
 )
 from p2pledger.execution.governance import CastVote, ProposalMade
 from p2pledger.health.deployed.proposals import ContractPropose
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Refused
 from p2pledger.records.manifest import compartments_of
 from p2pledger.wallet.consents import Scope, events_of, grant_consent

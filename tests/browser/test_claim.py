@@ -4,11 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.demo.participants import DAY_MS, A, enter, now_ms
+from p2pledger.demo.participants import A, enter, now_ms
 from p2pledger.demo.reference.region import Plan
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import RepresentedPatient, grant_consent, issue_credential

@@ -6,13 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.custodian.emergency.store import EmergencyStore
-from p2pledger.demo.participants import DAY_MS, A, B, now_ms
+from p2pledger.demo.participants import A, B, now_ms
 from p2pledger.demo.portal import DOCTOR
 from p2pledger.demo.records import bundle_of
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.portal.record_copies import CopiedBatch
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import ConsentCard, grant_consent
 from p2pledger.wallet.keyring import Wallet

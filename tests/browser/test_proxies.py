@@ -3,10 +3,11 @@
 import pytest
 from playwright.sync_api import expect
 
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, all_clients, now_ms
+from p2pledger.demo.participants import MEMBERS, A, B, all_clients, now_ms
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.proxy_rules import ConfidentialAge, ProxyRuleVote
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import decision_of, request_access
 from p2pledger.wallet.keyring import PersonKeys

@@ -2,9 +2,10 @@
 
 import pytest
 
-from p2pledger.demo.participants import DAY_MS, A, now_ms
+from p2pledger.demo.participants import A, now_ms
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.enrolment import enrol_patients, offer_claim
 from p2pledger.wallet.keyring import PersonKeys

@@ -16,7 +16,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service import consent_cards
 from p2pledger.custodian.service.reader_notes import TABLE as NOTES
 from p2pledger.custodian.service.staff_credentials import personal_group
-from p2pledger.demo.participants import DAY_MS, A, B, all_clients, enter, now_ms
+from p2pledger.demo.participants import A, B, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.records import add_bundle, bundle_of
 from p2pledger.demo.reference.region import Plan
@@ -27,6 +27,7 @@ from p2pledger.health.identity.credentials import Group
 from p2pledger.i18n import Language
 from p2pledger.portal.names import sign_names
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for

@@ -2,9 +2,10 @@
 
 import pytest
 
-from p2pledger.demo.participants import DAY_MS, INSURER, A, now_ms
+from p2pledger.demo.participants import INSURER, A, now_ms
 from p2pledger.demo.portal import DOCTOR, REASON
 from p2pledger.portal.staff.record_requests import NO_RECORD
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.wallet.consents import Scope, grant_consent, request_access
 from tests.browser.conftest import Visit
 from tests.browser.visitor import Visitor

@@ -8,10 +8,11 @@ import pytest
 from playwright.sync_api import WebSocketRoute
 
 from p2pledger.custodian.service import consent_cards
-from p2pledger.demo.participants import DAY_MS, A, B, now_ms
+from p2pledger.demo.participants import A, B, now_ms
 from p2pledger.demo.portal import DOCTOR, REASON
 from p2pledger.demo.records import bundle_of
 from p2pledger.demo.staff import tables_of
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for

@@ -18,7 +18,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
+from p2pledger.demo.participants import MEMBERS, A, B, now_ms
 from p2pledger.demo.service import DemoVaultService, vault_service
 from p2pledger.gateway.config import VaultsSection, load_config
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -29,6 +29,7 @@ from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian, open_custodi
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress

@@ -15,7 +15,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES
-from p2pledger.fhir.dates import DAY_MS, civil
+from p2pledger.fhir.dates import civil
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant
 from p2pledger.health.consent.denials import is_whole
 from p2pledger.health.consent.older_form import with_exclusions
@@ -23,6 +23,7 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.restrictions import only_denies
 from p2pledger.primitives.crypto import BoxKey, SigningKey
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.vault.summary_wire import CosignersReply, Coverage

@@ -35,6 +35,7 @@ from p2pledger.health.vocabulary import RevokeReason
 from p2pledger.judge.merged_charts import closing_denials
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32
 from p2pledger.wallet.claim_codes import ClaimCode
@@ -43,7 +44,6 @@ from p2pledger.wallet.enrolment import offer_claim
 from p2pledger.wallet.keyring import Custodian, PersonKeys
 
 UPGRADE = "protocol version 3; 'p2pledger chain upgrade status' shows what the upgrade needs"
-_DAY_MS = 86_400_000
 _NOT_STAFF = "the clerk must be registered at this organisation, not suspended, and have a valid credential"
 _NARROWED = (
     "this consent opens no sensitive records, because a past or present proxy who may not see them could have signed "
@@ -147,7 +147,7 @@ class PatientDesk:
     async def prepare_codes(self, pid: bytes, span_ms: int, clerk: bytes | None) -> list[tuple[ClaimOffer, ClaimCode]]:
         """Generate the codes of `issue_codes` with their operations, which the clerk with this did must cosign."""
         if not 0 < span_ms <= limits.CLAIM_CODE_MS_MAX:
-            raise InvalidInput(f"a claim code can work for at most {limits.CLAIM_CODE_MS_MAX // _DAY_MS} days")
+            raise InvalidInput(f"a claim code can work for at most {limits.CLAIM_CODE_MS_MAX // DAY_MS} days")
         await self._prepare(pid, "claim codes need")
         if await self._is_deceased(pid) or any(mark.is_deceased for mark in await self._death_notes([pid])):
             raise InvalidInput("this patient has been reported dead, so no claim code is issued")

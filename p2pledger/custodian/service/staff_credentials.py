@@ -14,12 +14,12 @@ from p2pledger.health.identity.personal_groups import personal_handle
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.wallet.consents import issue_credential
 from p2pledger.wallet.keyring import Custodian
 
-DAY_MS = 24 * 3600 * 1000
 CREDENTIAL_MS = 30 * DAY_MS
 RENEWED_MS = 5 * DAY_MS
 """How long before its expiry a credential is renewed."""

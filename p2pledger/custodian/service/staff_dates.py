@@ -7,8 +7,8 @@ from functools import lru_cache
 
 from p2pledger.custodian.service.staff_rows import BadRow
 from p2pledger.custodian.service.staff_rules import BLANK, keyword
+from p2pledger.primitives.durations import DAY_MS
 
-_DAY_MS = 24 * 3600 * 1000
 _OPEN = BLANK | {"open", "unlimited", "indefinite", "permanent"}
 _DAY_FORMATS = (
     *("%d.%m.%Y", "%Y/%m/%d", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y"),
@@ -32,14 +32,14 @@ def end_of_last_day(text: str, column: str) -> int | None:
 
     Databases export a day with the time 00:00, so midnight without a time zone means the whole day.
     """
-    return _instant(text, column, _DAY_MS, _DAY_MS)
+    return _instant(text, column, DAY_MS, DAY_MS)
 
 
 def expiry(text: str, column: str) -> int | None:
     """Return when an account expires. Directories write the very instant, which is often midnight. Raises BadRow."""
     if re.fullmatch("0|[0-9]{17,19}", text):
         return None if int(text) in _FILE_TIME_NEVER else int(text) // 10_000 - _FILE_TIME_EPOCH_MS
-    return _instant(text, column, _DAY_MS, 0)
+    return _instant(text, column, DAY_MS, 0)
 
 
 @lru_cache(maxsize=4096)  # Many rows have the same date, and trying all formats is slow.
@@ -61,7 +61,7 @@ def _instant(text: str, column: str, date_ms: int, midnight_ms: int) -> int | No
     if len(days) > 1:
         raise BadRow(f"day and month could be either way round in the column {column!r}; write it like 2027-01-31")
     if days:
-        return (days.pop() - date(1970, 1, 1)).days * _DAY_MS + time_ms
+        return (days.pop() - date(1970, 1, 1)).days * DAY_MS + time_ms
     try:
         named = datetime.fromisoformat(text)
         return int((named if named.tzinfo else named.replace(tzinfo=UTC)).timestamp()) * 1000

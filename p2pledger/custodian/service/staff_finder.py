@@ -11,10 +11,11 @@ from p2pledger.custodian.people.staff_accounts import StaffAccounts
 from p2pledger.custodian.service.log_explanations import LogExplainer
 from p2pledger.custodian.service.name_search import search_words
 from p2pledger.custodian.service.staff import Staff
-from p2pledger.custodian.service.staff_credentials import DAY_MS, personal_group
+from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.custodian.service.staff_names import StaffNames, name_statement
 from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.primitives.codec import encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.portal_wire import FoundStaff, SearchStaff, SignedName, StaffSearchReply
 from p2pledger.vault.privacy_wire import NAME_CHARACTERS_MAX

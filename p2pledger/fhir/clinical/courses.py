@@ -5,8 +5,8 @@ from itertools import groupby
 from typing import Literal
 
 from p2pledger.fhir.clinical.elements import number, objects, span_ms, text, texts
-from p2pledger.fhir.dates import DAY_MS
 from p2pledger.fhir.spans import Resource
+from p2pledger.primitives.durations import DAY_MS
 
 _DAYS = {"s": 1 / 86_400, "min": 1 / 1440, "h": 1 / 24, "d": 1, "wk": 7, "mo": 31, "a": 366}
 _UNITS = {"second": "s", "minute": "min", "hour": "h", "day": "d", "week": "wk", "month": "mo", "year": "a"}

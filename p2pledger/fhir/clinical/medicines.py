@@ -9,8 +9,8 @@ from p2pledger.fhir.clinical.codes import CODES
 from p2pledger.fhir.clinical.drug_names import drug_identity
 from p2pledger.fhir.clinical.elements import span_ms, text, texts
 from p2pledger.fhir.clinical.status import is_current
-from p2pledger.fhir.dates import DAY_MS
 from p2pledger.fhir.spans import Resource
+from p2pledger.primitives.durations import DAY_MS
 
 _STATED = ("authoredOn", "dateAsserted", "effectiveDateTime", "effectivePeriod.start")
 _ENDS = ("effectivePeriod.end", "dosageInstruction.timing.repeat.boundsPeriod.end")

@@ -12,7 +12,6 @@ from p2pledger.fhir.clinical.codes import CODES, LOINC, SNOMED
 from p2pledger.fhir.clinical.documents import QUOTED
 from p2pledger.fhir.clinical.elements import text
 from p2pledger.fhir.clinical.results import contained_results
-from p2pledger.fhir.dates import DAY_MS
 from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
@@ -38,6 +37,7 @@ from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
+from p2pledger.primitives.durations import DAY_MS
 
 _ESSENTIAL = (
     "Condition", "AllergyIntolerance", "MedicationStatement", "MedicationRequest", "Immunization", "DeviceUseStatement",

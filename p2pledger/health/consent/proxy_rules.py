@@ -15,6 +15,7 @@ from p2pledger.health.deployed.catalogue import Name
 from p2pledger.health.identity import directory
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode_cached, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.state.view import StateView, Values
@@ -22,7 +23,6 @@ from p2pledger.state.view import StateView, Values
 AGE_MAX = 30
 """Above every country's age of majority."""
 _Age = Annotated[int, Meta(ge=0, le=AGE_MAX)]
-_DAY_MS = 86_400_000
 _DAYS_IN_FOUR_YEARS = 1_461
 
 
@@ -36,7 +36,7 @@ class ConfidentialAge(Record, frozen=True, tag=1):
     @property
     def before_majority_ms(self) -> int:
         """The time between the two birthdays, rounded up because the number of leap days is not known."""
-        return -(-(self.majority - self.age) * _DAYS_IN_FOUR_YEARS // 4) * _DAY_MS
+        return -(-(self.majority - self.age) * _DAYS_IN_FOUR_YEARS // 4) * DAY_MS
 
 
 class NoConfidentialAge(Record, frozen=True, tag=2):

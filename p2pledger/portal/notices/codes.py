@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from p2pledger.portal.notices.addresses import ADDRESSES, AddressBook, AddressRow, add_address
 from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.store.keys import ROW_BYTES_MAX
 from p2pledger.store.rows import Rows
 
 CODE_S, GUESSES_MAX = 3600, 5
 CODES_PER_DAY = 3
 """The limit per patient and per address, so that nobody can use the hospital to flood somebody's mailbox."""
-_DAY_MS = 86_400_000
 _UNCONFIRMED, _ALLOWANCES = "unconfirmed addresses", "codes sent"
 
 
@@ -109,7 +109,7 @@ class ConfirmationCodes:
     def _count(self, rows: Rows, name: bytes, by: int) -> bool:
         """Change a count unless that takes it out of its range. Its day starts with the first code."""
         data = rows.get(_ALLOWANCES, name)
-        old = decode(_Allowance, data, ROW_BYTES_MAX) if data else _Allowance(self.book.store.now_ms() + _DAY_MS)
+        old = decode(_Allowance, data, ROW_BYTES_MAX) if data else _Allowance(self.book.store.now_ms() + DAY_MS)
         if is_allowed := 0 <= old.used + by <= CODES_PER_DAY:
             rows.put(_ALLOWANCES, {name: encode(replace(old, used=old.used + by))}, old.ends_ms)
         return is_allowed

@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.sim.clinic import Person
 from p2pledger.sim.restrictions.cast import Cast
-from p2pledger.sim.restrictions.drawing import DAY_MS
 
 A, B, C = (letter * 16 for letter in (b"a", b"b", b"c"))
 """Handles of any kind."""

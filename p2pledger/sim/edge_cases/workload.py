@@ -15,6 +15,7 @@ from p2pledger.health.deployed import catalogue
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
 from p2pledger.rules import KNOWN
 from p2pledger.sim.checker.consents.policies import CONDITIONS_MAX, TEMPLATE
@@ -26,7 +27,7 @@ from p2pledger.sim.history import History
 from p2pledger.sim.hospital import with_pop
 from p2pledger.sim.restrictions import members, programs
 from p2pledger.sim.restrictions.cast import Cast
-from p2pledger.sim.restrictions.drawing import DAY_MS, YEAR_MS, Drawer
+from p2pledger.sim.restrictions.drawing import YEAR_MS, Drawer
 from p2pledger.sim.restrictions.turn import Turn
 from p2pledger.sim.script_runner import ScriptError
 from p2pledger.sim.workload import Workload

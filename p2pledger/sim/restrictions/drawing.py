@@ -14,14 +14,14 @@ from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader, Restrict
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.health.vocabulary import Capacity
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.sim.checker.consents.policies import TEMPLATE
-from p2pledger.sim.clinic import COMPARTMENTS, HOUR_MS, Person
+from p2pledger.sim.clinic import COMPARTMENTS, Person
 from p2pledger.sim.restrictions.cast import Cast
 
 T = TypeVar("T")
 
-DAY_MS = 24 * HOUR_MS
 YEAR_MS = 365 * DAY_MS
 LABELS = (b"sensitive label1", b"sensitive label2")
 _HANDLES = (b"the first handle", b"a second handle.")

@@ -22,11 +22,12 @@ from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.vocabulary import Power, ProxyKind
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
 from p2pledger.sim.checker.consents.policies import POLICY
 from p2pledger.sim.checker.consents.registry import RESTRICTIONS_FROM
 from p2pledger.sim.clinic import Person
-from p2pledger.sim.restrictions.drawing import DAY_MS, YEAR_MS
+from p2pledger.sim.restrictions.drawing import YEAR_MS
 from p2pledger.sim.restrictions.turn import Turn
 
 AGE = ConfidentialAge(14, 18)

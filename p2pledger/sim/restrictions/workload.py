@@ -21,6 +21,7 @@ from p2pledger.health.identity.directory import IdentityResume
 from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.primitives.codec import Record
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
 from p2pledger.rules import KNOWN
 from p2pledger.sim.checker.consents.policies import CONDITIONS_MAX, POLICY, TEMPLATE
@@ -28,7 +29,7 @@ from p2pledger.sim.checker.consents.registry import RESTRICTIONS_FROM
 from p2pledger.sim.clinic import HOUR_MS, Person
 from p2pledger.sim.restrictions import earlier_consents, members, patients, programs
 from p2pledger.sim.restrictions.cast import Cast
-from p2pledger.sim.restrictions.drawing import DAY_MS, Drawer
+from p2pledger.sim.restrictions.drawing import Drawer
 from p2pledger.sim.restrictions.turn import Turn
 from p2pledger.sim.votes import Voters
 from p2pledger.sim.workload import Workload

@@ -26,6 +26,7 @@ from p2pledger.node.home.stores import Stores, opened_stores
 from p2pledger.node.node import MemberNode
 from p2pledger.node.verifier import BATCHES_PER_NODE, VOTES_PER_NODE
 from p2pledger.primitives import limits
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, StateTaken, StoreError, UnusableStore
 from p2pledger.sim import store_reports
 from p2pledger.sim.checker import InvariantBroken
@@ -42,7 +43,6 @@ from p2pledger.storage.write_ahead_log import LOG_NAME
 
 __all__ = ["RUNNING", "Hazards", "Machine", "WallClock", "first_of", "name_of"]
 
-DAY_MS = 86_400_000
 SMALLEST_FRAME = 6
 """The size of the smallest frame in bytes, which bounds how many messages one read can add to the inbox."""
 
