@@ -676,10 +676,12 @@ MODULES: dict[str, tuple[str, ...]] = {
     "sync": ("engine.sync",),
     # Paths of release 0.4.0
     "custodian.service.consent_lookup": (),
+    "custodian.ingest.stored_json": ("fhir.editing",),
     "custodian.service.foresight": (),
     "custodian.service.known_restrictions": (),
     "custodian.service.outage_requests": ("custodian.service.request_rules",),
     "gateway.disclosure.leases.keeper": (),
+    "gateway.editing": ("fhir.editing",),
     "gateway.people.reader_groups": (),
     "gateway.people.staff_enrolment": (),
     "gateway.precheck.policies": (),

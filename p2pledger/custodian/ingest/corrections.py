@@ -16,9 +16,9 @@ from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
 from p2pledger.custodian.ingest.spool import LazySequence
-from p2pledger.custodian.ingest.stored_json import editable, parsed, with_links
 from p2pledger.custodian.service.chart_wholes import ChartWholes, Wholes
 from p2pledger.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
+from p2pledger.fhir.editing import editable, parsed, with_links
 from p2pledger.fhir.kept_protection import Restricted, keep_restrictions
 from p2pledger.fhir.origins import UNKNOWN, OriginResolver
 from p2pledger.fhir.spans import ExtractedResource

@@ -6,6 +6,7 @@ interruption can hide a stay, but cannot list an outdated one. The next write to
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import msgspec
 import trio
@@ -17,7 +18,7 @@ from p2pledger.custodian.ingest.heirs import capsules_for, not_erased
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
-from p2pledger.custodian.ingest.stored_json import editable, parsed
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.reduced_stays import reduced
 from p2pledger.fhir.resources import local_id, objects_in
@@ -100,8 +101,8 @@ class StayCopies:
             return None
         links = stay.batch.links.get(stay.entry.index, {})
 
-        def is_telling(resource: object) -> bool:
-            part = parsed(msgspec.json.encode(resource))
+        def is_telling(resource: dict[str, Any]) -> bool:
+            part = edited(resource)
             linked = (one.partition("/")[::2] for urn, one in links.items() if f'"{urn}"'.encode() in part.data)
             named = (stays.labels[at] for at in stays.graph.reasons([*RecordLinks.of(part).references, *linked]))
             return not self.labeller.judges.own_labels(part, None)[0].union(*named) <= allowed

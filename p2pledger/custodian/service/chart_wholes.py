@@ -4,7 +4,6 @@ The rules are in `fhir.belonging`. A manifest has no references, so the records 
 Nothing is opened for a patient who has excluded no visit and no record.
 """
 
-import json
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -14,10 +13,10 @@ from weakref import WeakValueDictionary
 from cachetools import LRUCache
 
 from p2pledger.fhir.belonging import ChartGraph, RecordTies, Tie, may_follow, may_fulfil, may_have_part
+from p2pledger.fhir.editing import parsed
 from p2pledger.fhir.inheritance import Link
 from p2pledger.fhir.origins import UNKNOWN
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_of, encounter_name
@@ -100,7 +99,7 @@ class ChartWholes:
             data = self._vault.open_entry(manifest, entry)
         except Rejected:
             return None
-        ties = RecordTies.of(ExtractedResource(0, data, json.loads(data, parse_float=str)))
+        ties = RecordTies.of(parsed(data))
         meant = {local_id(address): target.partition("/")[2] for address, target in addresses.items()}
         links = tuple((tie, replace(one, name=meant.get(one.name, one.name))) for tie, one in ties.links)
         return replace(ties, id=stated.id, names=ties.names | stated.names, links=links)

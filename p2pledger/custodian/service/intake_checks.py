@@ -4,8 +4,8 @@ import json
 from collections.abc import Sequence
 
 from p2pledger.custodian.ingest.cda_patients import check_cda_patients, stored_records
-from p2pledger.custodian.ingest.stored_json import parsed
 from p2pledger.fhir.document_ids import is_submission_set, unique_id
+from p2pledger.fhir.editing import parsed
 from p2pledger.fhir.file_contents import patients_in
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import RecordRef

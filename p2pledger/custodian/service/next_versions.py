@@ -8,8 +8,8 @@ import msgspec
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller, Stored
 from p2pledger.custodian.ingest.corrections import restrictions_on
 from p2pledger.custodian.ingest.seal import IngestContext
-from p2pledger.custodian.ingest.stored_json import editable, parsed, with_links
 from p2pledger.custodian.service.chart_wholes import ChartWholes
+from p2pledger.fhir.editing import editable, edited, with_links
 from p2pledger.fhir.kept_protection import is_same_content, keep_labels, keep_restrictions, keep_sensitivity, keep_visit
 from p2pledger.fhir.reduced_stays import restored
 from p2pledger.fhir.spans import ExtractedResource
@@ -88,7 +88,7 @@ class NextVersions:
         keep_labels(stored, new)
         keep_visit(stored, new)
         if entry.labels != ("N",):
-            item = parsed(msgspec.json.encode(new))
+            item = edited(new)
             (labels,) = self.labeller.arrival(self.pid, [item], {manifest.ref(entry.index)}).judged.labels
             lost = {*entry.labels} - {*labels}
             keep_sensitivity(stored, new, lost if labels == ("N",) else lost - {"R"})

@@ -2,9 +2,11 @@
 
 import json
 from decimal import Decimal
-from typing import Any, NoReturn
+from typing import Any
 
 import msgspec
+
+from p2pledger.primitives.json_text import no_constant, unique_members
 
 DEPTH_MAX = 100
 """How deeply the elements of a resource may be nested. Real ones stay below 30."""
@@ -24,7 +26,9 @@ class Number(Decimal):
 def load(data: bytes) -> Any:
     """Parse JSON. Raises ValueError, also for an object that has a name twice."""
     try:
-        return json.loads(data, parse_float=Number, parse_int=Number, parse_constant=_refuse, object_pairs_hook=_object)
+        return json.loads(
+            data, parse_float=Number, parse_int=Number, parse_constant=no_constant, object_pairs_hook=unique_members
+        )
     except (RecursionError, ArithmeticError) as error:
         raise ValueError("the JSON is nested too deeply, or a number is too large") from error
 
@@ -35,14 +39,3 @@ def dump(value: object) -> bytes:
         return msgspec.json.encode(value, enc_hook=lambda number: msgspec.Raw(number.text))
     except RecursionError as error:
         raise ValueError("the JSON is nested too deeply") from error
-
-
-def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(members)
-    if len(found) < len(members):
-        raise ValueError("an object has a name twice")
-    return found
-
-
-def _refuse(name: str) -> NoReturn:
-    raise ValueError(f"{name} is not a number")

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 
-from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.editing import editable, edited
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import subjects_of
-from p2pledger.gateway.editing import editable, edited, objects_in
 from p2pledger.gateway.hints import Hints, HintTable
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import target_of
@@ -63,7 +63,7 @@ class Aliases:
         subjects = subjects_of(item.resource)
         theirs = {local_id(name.partition("\n")[0]) for name in subjects.names}
         resource = editable(item)
-        for element in objects_in(resource):
+        for element, _ in objects_in(resource):
             if isinstance(element.get("reference"), str):
                 element["reference"] = self._reference(element["reference"], theirs, patient)
             address, *chart = str(element.get("url")).partition("?patient=")  # A vault's link may name its chart.

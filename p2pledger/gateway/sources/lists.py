@@ -12,12 +12,12 @@ from typing import TypeAlias
 from msgspec import structs
 
 from p2pledger.fhir.directory_types import EQUIPMENT
+from p2pledger.fhir.editing import edited
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.editing import edited
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX, Parameters, Slice

@@ -14,6 +14,7 @@ from typing import Any
 
 from p2pledger.fhir.attachments import FileLinks, file_addresses, whole_file_id
 from p2pledger.fhir.cda import ClinicalDocument, read_cda
+from p2pledger.fhir.editing import parsed
 from p2pledger.fhir.file_contents import part_ids
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.resources import local_id
@@ -143,7 +144,7 @@ def _versioned(resource: Resource, one: Readable) -> dict[str, Any]:
 
 
 def _parsed(opened: OpenedRecord) -> ExtractedResource:
-    return ExtractedResource(0, opened.data, json.loads(opened.data, parse_float=str))
+    return parsed(opened.data)
 
 
 def document_for(one: Readable, patient: str, opened: OpenedRecord) -> ExtractedResource:

@@ -22,12 +22,13 @@ import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.identity import is_globally_unique
+from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.editing import editable, edited, objects_in
 from p2pledger.gateway.errors import NO_STORE, NOT_FOUND
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.references import target_of
@@ -317,7 +318,7 @@ def with_patient_id(item: ExtractedResource, other: str, patient: str) -> Extrac
     resource = editable(item)
     if item.resource_type == "Patient":
         resource["id"] = patient
-    for element in objects_in(resource):
+    for element, _ in objects_in(resource):
         if target_of(element.get("reference"), None) == ("Patient", other):
             element["reference"] = f"Patient/{patient}"
     return edited(resource)

@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from p2pledger.fhir.authorship import PATIENT_REPORTED
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED
 from p2pledger.http.auth.tokens import Bearer

@@ -16,14 +16,14 @@ from uuid import uuid4
 import msgspec
 import trio
 
-from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.editing import editable
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.r4 import Interface
@@ -487,7 +487,7 @@ def with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequ
     if targets.keys().isdisjoint(addresses_in(item.resource, "reference")):
         return request
     resource = editable(item)
-    for one in objects_in(resource):
+    for one, _ in objects_in(resource):
         if isinstance(address := one.get("reference"), str):
             one["reference"] = targets.get(address, address)
     return replace(request, data=msgspec.json.encode(resource), is_as_sent=False)

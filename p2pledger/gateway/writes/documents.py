@@ -13,10 +13,11 @@ from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
+from p2pledger.fhir.editing import editable
 from p2pledger.fhir.inheritance import links
+from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.fhir.subjects import subjects_of
-from p2pledger.gateway.editing import objects_in
 from p2pledger.gateway.files.binary import BinaryFile, Files, compute, content_of
 from p2pledger.gateway.files.content import FileContent, Scratch
 from p2pledger.gateway.files.large_json import new_token
@@ -50,7 +51,6 @@ OTHER_CONTENT = Fault(
     "XDSNonIdenticalHash: the patient has a document with this masterIdentifier and other content. Give a new version "
     "an identifier of its own. Nothing was stored.",
 )
-_DECODER = msgspec.json.Decoder(_Json, float_hook=msgspec.Raw)
 _SIGNS = (b'"Binary"', b'"submissionset"', b'"document"')
 """A transaction without any of these has no documents, and need not be parsed here."""
 _BAD_DATA = Fault(400, "invalid", "A Binary needs a contentType, and its data in base64.")
@@ -111,6 +111,15 @@ async def submission(
     """
     if not long_files and not any(sign in data for sign in _SIGNS):
         return Submission(data)
+    try:
+        return await _checked(data, long_files, scratch, bases)
+    except RecursionError as error:  # The depth of the entries is checked only when they are written.
+        raise RequestError(MALFORMED_BUNDLE) from error
+
+
+async def _checked(
+    data: bytes, long_files: Mapping[str, FileContent], scratch: Scratch, bases: Sequence[str]
+) -> Submission:
     bundle = _parsed(data)
     entries = bundle["entry"]
     documents = [one for one in entries if _is_created(one, "Bundle") and one["resource"].get("type") == "document"]
@@ -139,8 +148,8 @@ async def submission(
 
 def _parsed(data: bytes) -> _Json:
     try:
-        bundle = _DECODER.decode(data)
-    except (msgspec.DecodeError, RecursionError) as error:
+        bundle = editable(data)
+    except msgspec.DecodeError as error:
         raise RequestError(MALFORMED_BUNDLE) from error
     entries = bundle.get("entry")
     if not isinstance(entries, list) or not all(isinstance(one, dict) for one in entries):
@@ -177,7 +186,7 @@ def _use_temporary_urls(entries: Sequence[_Json]) -> None:
             entry["fullUrl"] = temporary = uuid5(NAMESPACE_URL, f"{place} {url}").urn
             is_copy = not url and _kind(entry) == "DocumentReference"  # It may replace the document whose id it has.
             renamed |= dict.fromkeys(() if is_copy else plain_names(url, entry["resource"]), temporary)
-    for one in (one for entry in entries for one in objects_in(entry.get("resource", {}))) if renamed else ():
+    for one in (one for entry in entries for one, _ in objects_in(entry.get("resource", {}))) if renamed else ():
         for member in ("reference", "url"):
             if isinstance(one.get(member), str):
                 one[member] = renamed.get(one[member], one[member])
@@ -192,7 +201,7 @@ def _unlink(entry: _Json, bases: Sequence[str]) -> bool:
     ours = tuple(f"{base}/" for base in bases)
     elsewhere = [
         one
-        for one in (objects_in(entry["resource"]) if _kind(entry) in ("DocumentReference", "List") else ())
+        for one, _ in (objects_in(entry["resource"]) if _kind(entry) in ("DocumentReference", "List") else ())
         if isinstance(address := one.get("reference"), str)
         and address.startswith(("http://", "https://"))
         and not address.startswith(ours)
@@ -225,7 +234,7 @@ async def _attach(binary: _Json, entries: Sequence[_Json], content: FileContent 
 
 
 def _attachments(entry: _Json) -> Iterator[_Json]:
-    return (one for one in objects_in(entry.get("resource", {})) if isinstance(one.get("url"), str))
+    return (one for one, _ in objects_in(entry.get("resource", {})) if isinstance(one.get("url"), str))
 
 
 async def _check_size_and_hash(attachment: _Json, content: FileContent) -> None:

@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import attached_to
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.uploader import is_uploaded_by, with_uploader, without_uploader
 from p2pledger.gateway.people.member_directory import MemberDirectory

@@ -1,9 +1,9 @@
 """Keep an update in overlay mode from taking a record out of the patient's restrictions, whoever writes it."""
 
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.kept_protection import keep_restrictions, may_lift_restriction
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.authoriser import Authoriser
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.writes.stored import MALFORMED
 from p2pledger.http.errors import RequestError

@@ -6,7 +6,7 @@ from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
-from p2pledger.gateway.editing import objects_in
+from p2pledger.fhir.resources import objects_in
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import prepared
 
@@ -82,10 +82,11 @@ def with_temporary_ids(data: bytes) -> bytes:
     for entry, own in zip(entries, names, strict=True) if ids else ():
         try:
             resource = msgspec.json.Decoder(float_hook=msgspec.Raw).decode(entry.resource or b"{}")
+            objects = objects_in(resource)
         except (msgspec.DecodeError, RecursionError) as error:
             raise RequestError(MALFORMED_BUNDLE) from error
         base = "".join(part + "/" for part in entry.full_url.split("/")[:-2])  # Relative references start from here.
-        for one in objects_in(resource):
+        for one, _ in objects:
             address = one.get("reference")
             if not entry.full_url and address in own:  # A copy refers to the stored record whose id it still has.
                 continue

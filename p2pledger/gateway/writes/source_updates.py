@@ -1,9 +1,9 @@
 """Prepare a declared source's update in overlay mode. It has not seen the stored record, so it lifts no protection."""
 
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.inheritance import links
 from p2pledger.fhir.kept_protection import keep_labels, keep_sensitivity, keep_visit
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.writes.stored import MALFORMED

@@ -7,11 +7,11 @@ from typing import Any
 from urllib.parse import urlencode
 
 from p2pledger.fhir.document_ids import is_submission_set, unique_id
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.inheritance import identifiers_of
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.sensitivity import marks
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.files.binary import BinaryFile, Files, compute
 from p2pledger.gateway.search.definitions import values_at

@@ -16,6 +16,7 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.fhir.editing import edited
 from p2pledger.fhir.identity import is_globally_unique
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.kept_protection import is_same_content
@@ -24,7 +25,6 @@ from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.editing import edited
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.formats.patches import Patch

@@ -6,10 +6,10 @@ The vault service matches all records. As in `conditions`, only a declared sourc
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from p2pledger.fhir.editing import editable, edited
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.editing import editable, edited
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.search.matching import LocalSearch

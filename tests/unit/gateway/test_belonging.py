@@ -12,7 +12,7 @@ import pytest
 
 from p2pledger.custodian.service.access_preview import AccessPreview
 from p2pledger.custodian.service.chart_wholes import ChartWholes
-from p2pledger.gateway.editing import edited
+from p2pledger.fhir.editing import edited
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict

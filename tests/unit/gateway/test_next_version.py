@@ -2,8 +2,8 @@
 
 import pytest
 
+from p2pledger.fhir.editing import edited
 from p2pledger.fhir.sensitivity import coding_of, marks
-from p2pledger.gateway.editing import edited
 from p2pledger.gateway.writes.next_version import next_version
 
 HIV, PSY, NORMAL = map(coding_of, ("HIV", "PSY", "N"))

@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.editing import editable
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.gateway.api.responses.ips_rows import COLUMNS, cells_of
 from p2pledger.gateway.api.responses.reply import HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
-from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.operations.summary import ReleasedSummary, SectionContent
 from p2pledger.gateway.operations.summary_documents import Quotation
 from p2pledger.gateway.operations.summary_sections import SummaryRow
@@ -147,7 +147,7 @@ def _quoted(quotation: Quotation, content: SectionContent) -> str:
 
 def _resolve_references(resource: dict[str, Any], by_id: Mapping[str, str]) -> None:
     """Turn references that mean nothing outside their original Bundle into ones that do, or else into identifiers."""
-    for element in objects_in(resource):
+    for element, _ in objects_in(resource):
         address = element.get("reference")
         if not isinstance(address, str):
             continue

@@ -1,4 +1,7 @@
-"""Edit a vault's records without changing their numbers, whose exact text matters in FHIR: 1.50 is not 1.5."""
+"""Change parts of a resource without changing its numbers, whose exact text matters in FHIR: 1.50 is not 1.5.
+
+Decimals stay opaque here. Patches and XML have to read them, and so use the slower `patching/exact_json.py`.
+"""
 
 import json
 from collections.abc import Mapping
@@ -9,16 +12,21 @@ import msgspec
 from p2pledger.fhir.identity import is_server_id
 from p2pledger.fhir.spans import ExtractedResource
 
-_EXACT = msgspec.json.Decoder(dict[str, Any], float_hook=msgspec.Raw)
+_DECODER = msgspec.json.Decoder(dict[str, Any], float_hook=msgspec.Raw)
 
 
-def editable(data: bytes) -> dict[str, Any]:
-    """Parse a resource so that `msgspec.json.encode` writes its numbers as they were."""
-    return _EXACT.decode(data)
+def editable(item: ExtractedResource | bytes) -> dict[str, Any]:
+    """Return a copy of a resource that can be changed. Write it with `msgspec.json.encode` or `edited`."""
+    return _DECODER.decode(item.data if isinstance(item, ExtractedResource) else item)
+
+
+def edited(resource: dict[str, Any]) -> ExtractedResource:
+    """Turn a copy from `editable` back into a resource, after it has been changed."""
+    return parsed(msgspec.json.encode(resource))
 
 
 def parsed(data: bytes) -> ExtractedResource:
-    """Parse a resource for the labeller."""
+    """Parse a resource that needs no checks, because we have written or stored it."""
     return ExtractedResource(0, data, json.loads(data, parse_float=str))
 
 
