@@ -10,10 +10,13 @@ and a missing `status`, `dimensions` or unit system is filled in. Errors name th
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from decimal import Decimal
+from functools import cache
 from typing import Any, NoReturn
 
 from p2pledger.fhir.dates import instants
+from p2pledger.fhir.patching.structures import Element, elements_of
 from p2pledger.primitives.errors import InvalidInput
 
 STATUSES = ("registered", "preliminary", "final", "amended", "corrected", "cancelled", "entered-in-error", "unknown")
@@ -31,46 +34,29 @@ URI = re.compile(r"\S+")
 _UNSTATED_UNIT_SYSTEM = "urn:p2pledger:unstated-unit-system"
 _DEPTH_MAX = 24
 """Nested objects, each of which may be in an array: safely below the depth that record ingestion accepts."""
-_VALUES = (
-    "Quantity", "CodeableConcept", "string", "boolean", "integer", "Range", "Ratio", "SampledData", "time", "dateTime",
-    "Period",
-)  # fmt: skip
-_RESULT = (
-    " ".join(f"value{kind[0].upper()}{kind[1:]}:{kind}" for kind in _VALUES)
-    + " code:CodeableConcept! dataAbsentReason:CodeableConcept interpretation:CodeableConcept* referenceRange:Normal*"
-)
-_DEFINITIONS = {  # name:type, with * for a list and ! for a required element
-    "Observation": _RESULT
-    + """ resourceType:code meta:Meta language:code text:Narrative contained:Contained* identifier:Identifier*
-    basedOn:Reference* partOf:Reference* status:status category:CodeableConcept* subject:Reference focus:Reference*
-    encounter:Reference effectiveDateTime:dateTime effectivePeriod:Period effectiveTiming:Timing
-    effectiveInstant:instant issued:instant performer:Reference* note:Annotation* bodySite:CodeableConcept
-    method:CodeableConcept specimen:Reference device:Reference! hasMember:Reference* derivedFrom:Reference*
-    component:Component*""",
-    "Component": _RESULT,
-    "Normal": """low:SimpleQuantity high:SimpleQuantity type:CodeableConcept appliesTo:CodeableConcept* age:Range
-    text:string""",
-    "Annotation": "authorReference:Reference authorString:string time:dateTime text:string!",
-    "CodeableConcept": "coding:Coding* text:string",
-    "Coding": "system:uri version:string code:code display:string userSelected:boolean",
-    "Identifier": "use:code type:CodeableConcept system:uri value:string period:Period assigner:Reference",
-    "Meta": "versionId:code lastUpdated:instant source:uri profile:uri* security:Coding* tag:Coding*",
-    "Narrative": "status:code! div:string!",
-    "Period": "start:dateTime end:dateTime",
-    "Quantity": "value:decimal comparator:comparator unit:string system:uri code:code",
-    "SimpleQuantity": "value:decimal unit:string system:uri code:code",
-    "Range": "low:SimpleQuantity high:SimpleQuantity",
-    "Ratio": "numerator:Quantity denominator:Quantity",
-    "Reference": "reference:string type:uri identifier:Identifier display:string",
-    "SampledData": """origin:SimpleQuantity! period:decimal! factor:decimal lowerLimit:decimal upperLimit:decimal
-    dimensions:integer data:string""",
-    "Timing": "event:dateTime* repeat:Any code:CodeableConcept",
+_CHECKED_AS = {
+    "id": "code",
+    "canonical": "uri",
+    "markdown": "string",
+    "xhtml": "string",
+    "positiveInt": "integer",
+    "Resource": "Contained",
+    "Timing.repeat": "Any",
 }
-_ELEMENTS = {
-    kind: dict(one.split(":") for one in f"id:string extension:Extension* {elements}".split())
-    for kind, elements in _DEFINITIONS.items()
+"""The types of R4 that have no check of their own here."""
+_NARROWER_TYPES = {
+    "Observation.status": "status",
+    "Observation.referenceRange.low": "SimpleQuantity",
+    "Observation.referenceRange.high": "SimpleQuantity",
+    "Quantity.comparator": "comparator",
+    "Range.low": "SimpleQuantity",
+    "Range.high": "SimpleQuantity",
+    "SampledData.origin": "SimpleQuantity",
 }
-_REQUIRED = {kind: [name for name, rule in elements.items() if "!" in rule] for kind, elements in _ELEMENTS.items()}
+_IS_REQUIRED = {"Observation.device": True, "Observation.status": False, "SampledData.dimensions": False}
+"""Where we differ from R4: the device leads to the patient, and the others are filled in."""
+_RESOURCE_TYPE = Element("resourceType", "resourceType", "code", repeats=False, is_attribute=False)
+_OPAQUE = ("Any", "Contained", "Extension")
 _TEXT = {
     "string": re.compile(r".+", re.DOTALL),
     "code": CODE,
@@ -109,31 +95,52 @@ def _without_empty(value: Any, path: str, depth: int) -> Any:
     return kept
 
 
+@cache
+def _elements(kind: str) -> Mapping[str, Element]:
+    """Return R4's elements of a type, as a monitor may send them."""
+    if kind == "SimpleQuantity":
+        return {name: one for name, one in _elements("Quantity").items() if name != "comparator"}
+    return {
+        name: replace(
+            one,
+            type=_NARROWER_TYPES.get(f"{kind}.{name}") or _CHECKED_AS.get(one.type, one.type),
+            is_required=_IS_REQUIRED.get(f"{kind}.{name}", one.is_required),
+        )
+        for name, one in elements_of(kind).items()
+        if name not in _MODIFIERS
+    } | ({"resourceType": _RESOURCE_TYPE} if kind == "Observation" else {})
+
+
+@cache
+def _required(kind: str) -> tuple[str, ...]:
+    return tuple(name for name, one in _elements(kind).items() if one.is_required)
+
+
 def _checked_object(value: Any, kind: str, path: str) -> dict[str, Any]:
     if not isinstance(value, dict):
         _refuse(path, "must be a JSON object")
-    elements, checked = _ELEMENTS[kind], {}
+    elements, checked = _elements(kind), {}
     for name, member in value.items():
-        rule, place = elements.get(name.removeprefix("_")), _inside(path, name)
-        if rule is None or (name.startswith("_") and rule[0].isupper()):
+        element, place = elements.get(name.removeprefix("_")), _inside(path, name)
+        if element is None or (name.startswith("_") and not element.is_primitive):
             _refuse(place, "is not an element that FHIR R4 allows here")
-        inner = rule.rstrip("*!")
+        inner = element.type
         if name.startswith("_"):  # The extensions of a primitive element.
             checked[name] = member
-        elif "*" not in rule:
+        elif not element.repeats:
             checked[name] = _checked(member, inner, place)
         elif isinstance(member, list):
             checked[name] = [_checked(item, inner, f"{place}[{number}]") for number, item in enumerate(member)]
         else:
             _refuse(place, "must be a JSON array")
-    for name in _REQUIRED[kind]:
+    for name in _required(kind):
         if name not in checked:
             _refuse(f"{path}.{name}", "is missing")
     return _with_invariants(checked, kind, path)
 
 
 def _checked(value: Any, kind: str, path: str) -> Any:
-    if kind in _ELEMENTS:
+    if kind[0].isupper() and kind not in _OPAQUE:
         return _checked_object(value, kind, path)
     value = _corrected(value, kind)
     if kind in _CHOICES:
@@ -186,7 +193,7 @@ def _is_date_time(value: Any) -> bool:
 
 def _with_invariants(value: dict[str, Any], kind: str, path: str) -> dict[str, Any]:
     match kind:
-        case "Observation" | "Component":
+        case "Observation" | "Observation.component":
             _check_result(value, path)
         case "Quantity" | "SimpleQuantity" if "code" in value:  # qty-3: a coded unit needs a system.
             value.setdefault("system", UCUM if value["code"] in UCUM_UNITS else _UNSTATED_UNIT_SYSTEM)
@@ -195,7 +202,7 @@ def _with_invariants(value: dict[str, Any], kind: str, path: str) -> dict[str, A
         case "Period" if "start" in value and "end" in value:
             if instants(value["start"], "")[0] >= instants(value["end"], "")[1]:
                 _refuse(path, "ends before it starts (per-1)")
-        case "Normal" if not {"low", "high", "text"} & value.keys():
+        case "Observation.referenceRange" if not {"low", "high", "text"} & value.keys():
             _refuse(path, "needs a low, a high or a text (obs-3)")
     return value
 
