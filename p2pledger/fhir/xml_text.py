@@ -8,10 +8,11 @@ import codecs
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
-from typing import Protocol
+from typing import NoReturn, Protocol
 from xml.parsers import expat
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.xml_parser import XmlHandlers, create_parser
 
 DEPTH_MAX, ELEMENTS_MAX = 256, 2_000_000
 """HL7's CDA samples have about 15 elements to the kilobyte, so this allows some 100 MB of entries."""
@@ -50,10 +51,8 @@ def looks_like_xml(start: bytes) -> bool:
 
 def parse_xml(chunks: Iterable[bytes], reader: XmlReader, *, is_whole: bool = True) -> None:
     """Pass a file's elements and text to a reader. Raises InvalidInput."""
-    parser, fed = expat.ParserCreate("utf-8", namespace_separator=SEPARATOR), 0
-    parser.buffer_text = True
-    parser.StartElementHandler, parser.EndElementHandler = reader.start, reader.end
-    parser.CharacterDataHandler, parser.StartDoctypeDeclHandler = reader.text, _refuse_doctype
+    handlers = XmlHandlers(reader.start, reader.text, reader.end, _refuse_doctype)
+    parser, fed = create_parser(handlers, SEPARATOR, "utf-8"), 0
     try:
         for text in _decoded(chunks):
             # Senders often put a line break before the XML declaration, which is an error in XML.
@@ -75,7 +74,7 @@ def check_size(depth: int, elements: int) -> None:
         raise InvalidInput(f"it has more than {DEPTH_MAX} levels or {ELEMENTS_MAX:,} elements")
 
 
-def _refuse_doctype(*_: object) -> None:
+def _refuse_doctype(*_: object) -> NoReturn:
     raise InvalidInput("it has a document type declaration, which is not allowed")
 
 

@@ -7,7 +7,7 @@ fetched, and a document with a DOCTYPE is refused.
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NoReturn
 from xml.parsers import expat
 
 from p2pledger.medicines.epcis.context import prefixes_of
@@ -23,6 +23,7 @@ from p2pledger.medicines.epcis.documents import (
 from p2pledger.medicines.epcis.events import Event
 from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.xml_parser import XmlHandlers, create_parser
 
 EPCIS = "urn:epcglobal:epcis:xsd:1"
 _NAMESPACES = {f"urn:epcglobal:{schema}:xsd:{version}" for schema in ("epcis", "epcis-query") for version in (1, 2)}
@@ -126,16 +127,12 @@ class _Reader:
         self._top = _Node("", {})
         self._around: list[tuple[_Node, list[str]]] = [(self._top, [])]
         """The open elements, each with the pieces of its text."""
-        self._parser = expat.ParserCreate(namespace_separator=" ")
+        self._parser = create_parser(XmlHandlers(self._start, self._characters, self._end, self._doctype), " ")
+        self._parser.StartNamespaceDeclHandler = self._prefix
 
     def read(self, data: bytes) -> _Node:
-        parser = self._parser
-        parser.buffer_text = True
-        parser.StartElementHandler, parser.EndElementHandler = self._start, self._end
-        parser.CharacterDataHandler, parser.StartNamespaceDeclHandler = self._characters, self._prefix
-        parser.StartDoctypeDeclHandler = self._doctype
         try:
-            parser.Parse(data, True)
+            self._parser.Parse(data, True)
         except expat.ExpatError as error:
             raise InvalidInput(f"invalid XML in line {error.lineno}: {expat.ErrorString(error.code)}") from error
         except (LookupError, ValueError) as error:
@@ -160,7 +157,7 @@ class _Reader:
     def _prefix(self, prefix: str | None, namespace: str) -> None:
         self.prefixes.setdefault(namespace, prefix or "ns")
 
-    def _doctype(self, *_: object) -> None:
+    def _doctype(self, *_: object) -> NoReturn:
         raise InvalidInput("the document has a DOCTYPE, which EPCIS does not use and which could declare entities")
 
 

@@ -7,6 +7,7 @@ from typing import NoReturn
 from xml.parsers import expat
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.xml_parser import XmlHandlers, create_parser
 
 DEPTH_MAX = 100
 """ODM nests about ten levels deep. The limit keeps recursive functions within Python's stack."""
@@ -63,11 +64,7 @@ class _Builder:
         self._open_wrappers = 0
         self._text: list[str] = []
         self._complete: list[Subtree] = []
-        self.parser = expat.ParserCreate(namespace_separator="}")
-        self.parser.buffer_text = True
-        self.parser.StartElementHandler, self.parser.EndElementHandler = self._start, self._end
-        self.parser.CharacterDataHandler = self._text.append
-        self.parser.StartDoctypeDeclHandler = self._refuse_doctype
+        self.parser = create_parser(XmlHandlers(self._start, self._text.append, self._end, self._refuse_doctype), "}")
 
     def take(self) -> list[Subtree]:
         """Return the subtrees that were completed since the last call."""
