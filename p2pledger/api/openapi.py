@@ -8,10 +8,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from p2pledger.api import limits
-from p2pledger.api.problems import MEDIA_TYPE, PROBLEMS
+from p2pledger.api.problems import PROBLEMS
 from p2pledger.api.values import HEIGHT, Schema, Schemas, object_schema, reference
 from p2pledger.contracts.listing import filters
 from p2pledger.contracts.program import Function, Program
+from p2pledger.http.problems import PROBLEM_TYPE
 from p2pledger.sdk.calls import CALL_ID
 from p2pledger.sdk.events import CURSOR, NOW
 from p2pledger.sdk.session import AFTER, ROWS_AT_ONCE
@@ -146,7 +147,7 @@ def _operation(name: str, summary: str, parameters: list[Schema], reply: Schema,
         meanings[status].append(f"{code}: {meaning}")
     responses = {"200": {"description": "Success.", "content": {"application/json": {"schema": reply}}}}
     for status in sorted({*_ALWAYS, *more}):
-        content = {MEDIA_TYPE: {"schema": reference("Problem")}}
+        content = {PROBLEM_TYPE: {"schema": reference("Problem")}}
         responses[str(status)] = {"description": " ".join(meanings[status]), "content": content}
     return {"operationId": name, "summary": summary, "parameters": parameters, "responses": responses}
 

@@ -2,9 +2,11 @@
 
 from collections.abc import Mapping
 
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 
 from p2pledger.client.contracts import ContractUpgraded
+from p2pledger.http.problems import problem_response
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import (
     Code,
     ConfigError,
@@ -19,7 +21,6 @@ from p2pledger.primitives.errors import (
 from p2pledger.sdk.events import NoFreeStream
 from p2pledger.sdk.results import CallIdReused, OutcomeUnknown
 
-MEDIA_TYPE = "application/problem+json"
 PROBLEMS = {
     "invalid-request": (400, "A parameter, a header or the body is wrong."),
     "unauthenticated": (401, "The token is missing, unknown or revoked."),
@@ -66,10 +67,8 @@ class Problem(P2PLedgerError):
 
     def response(self, headers: Mapping[str, str] | None = None) -> Response:
         """Return the HTTP response."""
-        usual = {"WWW-Authenticate": "Bearer"} if self.status == 401 else {}
-        if self.status in (429, 503, 504):
-            usual["Retry-After"] = "1"
-        return JSONResponse(self.body, self.status, {**usual, **(headers or {})}, MEDIA_TYPE)
+        retry = {"Retry-After": "1"} if self.status in (429, 503, 504) else {}
+        return problem_response(self.body, {**retry, **(headers or {})})
 
 
 def problem_of(error: P2PLedgerError, **members: str) -> Problem:
@@ -103,3 +102,6 @@ def problem_of(error: P2PLedgerError, **members: str) -> Problem:
             return Problem("unavailable", _FILES_UNUSABLE, **members)
         case _:
             return Problem("bad-node", str(error), **members)
+
+
+__getattr__ = names_of(__name__)

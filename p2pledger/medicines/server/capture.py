@@ -18,6 +18,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from p2pledger.custodian.service.database import Tables
+from p2pledger.http.problems import problem_response
 from p2pledger.medicines.capture_job import CaptureOutcome
 from p2pledger.medicines.epcis.documents import BYTES_MAX, CONTEXT, EVENTS_MAX, EpcisDocument, fields_of
 from p2pledger.medicines.epcis.event_hash import event_id
@@ -114,7 +115,7 @@ class EpcisCaptureHandler:
         job, done = await self._begin(document, steps)
         await done.wait()
         if not job["success"]:
-            return JSONResponse(job["errors"][0], job["errors"][0]["status"], media_type="application/problem+json")
+            return problem_response(job["errors"][0])
         name = event_id(events[0])
         fields = {"@context": [CONTEXT, events[0].context], **fields_of(events[0]), "eventID": name}
         return JSONResponse(fields, 201, {"Location": f"/events/{quote(name, safe='')}"})

@@ -4,8 +4,9 @@ from typing import Any
 
 import trio
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 
+from p2pledger.http.problems import problem_response
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Refused, Unavailable
 from p2pledger.store.errors import StoreUnavailable
 
@@ -27,8 +28,7 @@ class EpcisProblem(P2PLedgerError):
 
     def response(self) -> Response:
         """Return the HTTP response."""
-        headers = {"WWW-Authenticate": "Bearer"} if self.status == 401 else None
-        return JSONResponse(self.body, self.status, headers, "application/problem+json")
+        return problem_response(self.body)
 
 
 def problem_of(error: Exception) -> EpcisProblem:

@@ -18,12 +18,13 @@ from starlette.routing import Route
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.members import Membership, membership
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.http.problems import problem_response
 from p2pledger.portal.app import ALLOW_ANY_ORIGIN
 from p2pledger.portal.network import model
 from p2pledger.portal.network.blocks import fetch_block
 from p2pledger.portal.network.explorer import Explorer, NotFound
 from p2pledger.portal.network.health import certificate_health, status_of, vault_failures
-from p2pledger.portal.network.openapi import PREFIX, PROBLEM_TYPE, Endpoint, describe
+from p2pledger.portal.network.openapi import PREFIX, Endpoint, describe
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.vault.connection import VaultAddress
 
@@ -184,5 +185,4 @@ def _json(document: object) -> Response:
 
 
 def _problem(status: HTTPStatus, detail: str) -> Response:
-    body = msgspec.json.encode(model.Problem(status.value, status.phrase, detail))
-    return Response(body, status.value, ALLOW_ANY_ORIGIN, PROBLEM_TYPE)
+    return problem_response(msgspec.to_builtins(model.Problem(status.value, status.phrase, detail)), ALLOW_ANY_ORIGIN)

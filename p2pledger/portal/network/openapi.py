@@ -6,10 +6,10 @@ from typing import Any
 
 import msgspec
 
+from p2pledger.http.problems import PROBLEM_TYPE
 from p2pledger.portal.network.model import Problem
 
 PREFIX = "/api/v1"
-PROBLEM_TYPE = "application/problem+json"
 _ERRORS = {
     "400": "A parameter is missing, unknown or out of range.",
     "404": "There is no such block or transaction, or the nodes have archived it.",
