@@ -6,7 +6,6 @@ from collections.abc import Collection
 from p2pledger.http.errors import FHIR_JSON
 
 FHIR_XML = "application/fhir+xml"
-JSON_PATCH = "application/json-patch+json"
 _OLD_JSON, _OLD_XML = "application/json+fhir", "application/xml+fhir"
 """The media types of DSTU2, which many clients still send."""
 _NAMED = {one: one for one in (FHIR_JSON, _OLD_JSON, FHIR_XML, _OLD_XML)} | {"application/json": FHIR_JSON}

@@ -59,18 +59,6 @@ class Placement:
     """The records that may be about a patient whom they do not identify. They are never shown."""
 
 
-async def patient_records(
-    upstream: Upstream,
-    resource_types: Sequence[str],
-    patient: str,
-    parameters: Parameters,
-    fetched: UpstreamResult | None = None,
-) -> tuple[list[ChartRecord], tuple[str, ...]]:
-    """Return the matching records that are this patient's alone, and warnings. Raise as `search_chart` does."""
-    found = await search_chart(upstream, resource_types, patient, parameters, fetched)
-    return [one for one in await in_charts(upstream, found.items) if one.patient == patient], found.warnings
-
-
 async def search_chart(
     upstream: Upstream,
     resource_types: Sequence[str],

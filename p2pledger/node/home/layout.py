@@ -204,10 +204,6 @@ class Layout:
         """Return the path of the database with which we serve another custodian's readers as its failover replica."""
         return self.root / f"stand-in-{custodian.hex()}.db"
 
-    def stand_in_files(self) -> list[Path]:
-        """Return those of these databases that exist."""
-        return sorted(self.root.glob("stand-in-*.db"))
-
     @property
     def vault_lock(self) -> Path:
         return self.root / "vault.lock"
