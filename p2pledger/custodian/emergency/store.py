@@ -30,10 +30,9 @@ from p2pledger.health.access.emergency import (
     opening_bytes,
     sign_opening,
 )
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import decode_identity
 from p2pledger.health.records.commitments import SALT_BYTES, commit
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, sha256, verify
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, ChainId, Millis, Signature
@@ -104,7 +103,7 @@ class EmergencyStore:
         capsule = read_capsule(data)
         self._content(capsule)
         height, value = await fresh_state(ledger, state_keys.identity(capsule.pid))
-        identity = None if value is None else decode(Identity, value, limits.STATE_VALUE_BYTES_MAX)
+        identity = decode_identity(value)
         if identity is None or identity.kind != "patient" or identity.key != capsule.patient:
             raise ProofError(
                 f"checkpoint {height}: {capsule.patient.hex()} is not the key of patient {capsule.pid.hex()}"

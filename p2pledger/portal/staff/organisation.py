@@ -18,7 +18,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.staff_file import StaffListReader
 from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
-from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.health.vocabulary import Role
 from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.http.portal_wire import PortalRead, PortalStaff, SignedPortalRead
@@ -27,8 +27,6 @@ from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.gateway_enrolment import SIGNED_FOR_MS, GatewayEnrolment
 from p2pledger.portal.staff.errors import Outage
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -81,12 +79,12 @@ class Employer:
         """Return the identity with this did according to the organisation's own node, or None."""
         chain, key = await copied_chain(self.ledger()), state_keys.identity(did)
         data = (None if chain is None else chain.state.get(key)) or await self.ledger().current(key)
-        return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        return decode_identity(data)
 
     async def is_suspended(self, did: bytes) -> bool:
         """Return whether the chain has suspended one of our staff's identities. Raises Unavailable."""
-        data = await own_row(self.ledger(), state_keys.identity(did), CURRENT_S)
-        return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).is_suspended
+        identity = decode_identity(await own_row(self.ledger(), state_keys.identity(did), CURRENT_S))
+        return identity is not None and identity.is_suspended
 
     async def role_limits(self, subject: str, role: Role) -> RoleLimits:
         """Return the limits within which a person may ask for records. Raises StoreError."""
