@@ -16,8 +16,10 @@ _RELEASED = {
     "of 1 holders have deleted": "of 1 holder has deleted",
     "as all 1 holders certify": "as its holder certifies",
     "of 1 times": "of 1 time",
+    "an emergency summary was opened": "an emergency note was opened",
+    "ledger, from an emergency summary": "ledger, from an emergency note",
 }
-"""Phrases from `audit/words.py` that release 0.1.0 printed in JSON, where they must stay, with their corrections."""
+"""Phrases that release 0.1.0 printed in JSON or in exported logs, where they must stay, with their corrections."""
 _PHRASE = re.compile(rf"\b(?:{'|'.join(_RELEASED)})\b")
 
 
@@ -27,5 +29,5 @@ def counted(number: int, one: str, many: str = "") -> str:
 
 
 def for_people(text: str) -> str:
-    """Correct the plurals ("1 records") in a sentence whose JSON form must stay as it was released."""
+    """Correct the plurals ("1 records") and older words in a sentence whose JSON form must stay as it was released."""
     return _PHRASE.sub(lambda found: _RELEASED[found[0]], text)

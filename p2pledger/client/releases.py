@@ -129,6 +129,7 @@ class Releases:
         if not found.validators and line.basis == "owner":
             return "no: patients open their own records with their own keys"
         if line.basis == "btg" and not line.compartments:
+            # Verifying an exported log compares this text, so it keeps the older word.
             return "opened without the ledger, from an emergency summary"
         return found.text
 

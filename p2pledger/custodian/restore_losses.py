@@ -80,7 +80,7 @@ UNCOUNTED = (
         "they cannot be recovered. The patients' logs on the chain are whole, and 'audit details' names the period",
     ),
     Loss(
-        "accesses that a gateway or an emergency summary had journalled, but not yet sent to the chain",
+        "accesses that a gateway or an emergency note had journalled, but not yet sent to the chain",
         "keep a gateway's own folder if it has survived. Otherwise tell your privacy officer of any outage",
     ),
     Loss(
@@ -96,7 +96,7 @@ UNCOUNTED = (
         "a patient's browser stores its copy again at her next visit. The desk makes its requests again",
     ),
     Loss(
-        "emergency summaries, reported deaths, captured medicine events and vital signs that were not filed",
+        "emergency notes, reported deaths, captured medicine events and vital signs that were not filed",
         "have their sources send them again",
     ),
     Loss("complaints, requests for corrections, and their answers", "patients must send them again"),

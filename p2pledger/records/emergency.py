@@ -73,7 +73,7 @@ def seal_summary(
     Raises InvalidInput if the summary is empty or too long.
     """
     if not 0 < len(content) <= SUMMARY_BYTES_MAX:
-        raise InvalidInput(f"the emergency summary has {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
+        raise InvalidInput(f"the emergency note has {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
     key = new_key()
     blank = EmergencyCapsule(
         chain,
@@ -103,7 +103,7 @@ def open_capsule(capsule: EmergencyCapsule, box: BoxKey) -> bytes:
     data = decrypt(box.open(capsule.key), capsule.nonce, capsule.ciphertext, _context(capsule))
     summary = decode(_Summary, data, _FILE_BYTES_MAX)
     if not verify(capsule.patient, _signed_summary(capsule, summary.content), summary.signature):
-        raise InvalidInput(f"the emergency summary of patient {capsule.pid.hex()} is not signed by the patient")
+        raise InvalidInput(f"the emergency note of patient {capsule.pid.hex()} is not signed by the patient")
     return summary.content
 
 

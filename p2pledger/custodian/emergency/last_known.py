@@ -62,7 +62,9 @@ class LastKnownState:
     def _check(self, state: StateView, pid: bytes, names: _Names, person: PersonKeys, now_ms: int) -> bool:
         found = reader_with_key(person.account, now_ms, state)
         if found is Code.E_SUSPENDED:
-            raise Rejected(Code.E_SUSPENDED, "you or your organisation are suspended, so you cannot open a summary")
+            raise Rejected(
+                Code.E_SUSPENDED, "you or your organisation are suspended, so you cannot open an emergency note"
+            )
         if (custodian := custodian_of(pid, state)) is None:
             return False
         roles, groups = ((), ()) if isinstance(found, Code) else (found.roles, found.groups)

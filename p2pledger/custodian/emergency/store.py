@@ -116,9 +116,7 @@ class EmergencyStore:
         with self._tables.transaction() as rows:
             stored = rows.get(CAPSULES, capsule.pid)
             if stored is not None and read_capsule(stored).made_ms > capsule.made_ms:
-                raise InvalidInput(
-                    f"a newer capsule (emergency summary) of patient {capsule.pid.hex()} is already stored"
-                )
+                raise InvalidInput(f"a newer capsule (emergency note) of patient {capsule.pid.hex()} is already stored")
             rows.put(CAPSULES, {capsule.pid: data})
 
     def made_ms(self, pid: bytes) -> int | None:
@@ -191,7 +189,7 @@ class EmergencyStore:
     def _log(self, entry: Entry) -> EmergencyCapsule:
         capsule = self._capsule(entry.opening.pid)
         if entry.opening.capsule != capsule.hash:
-            raise _OutOfSequence(f"opening {entry.opening.number} is for a summary that has been replaced")
+            raise _OutOfSequence(f"opening {entry.opening.number} is for an emergency note that has been replaced")
         journal, sequence = self._sequence_in_use()
         try:
             journal.append(sequence, entry)
@@ -205,8 +203,8 @@ class EmergencyStore:
         if not self._has_sequences():
             raise Rejected(
                 Code.E_OFFLINE_UNANCHORED,
-                "the database is down, and before protocol version 4 the chain cannot log a summary that was opened "
-                "without it. Break the glass on the chain, or bring the database back",
+                "the database is down, and before protocol version 4 the chain cannot log an emergency note that was "
+                "opened without it. Break the glass on the chain, or bring the database back",
             )
         with self._tables.local.transaction() as rows:
             if (own := rows.get(_OWN, b"")) is None:

@@ -107,7 +107,7 @@ class Summaries:
         """Store the emergency summary that a patient has sent. Raises Rejected(E_FORMAT) or Unavailable."""
         try:
             if read_capsule(request.capsule).pid != request.pid:
-                raise InvalidInput("the emergency summary is another patient's")
+                raise InvalidInput("the emergency note is another patient's")
             await self.store.keep(self.ledger(), request.capsule)
         except (InvalidInput, ProofError) as error:
             raise Rejected(Code.E_FORMAT, str(error)) from error

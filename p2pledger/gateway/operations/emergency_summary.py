@@ -42,7 +42,7 @@ _CONSENTS_UNKNOWN = Fault(
     503,
     "transient",
     "The gateway cannot check whether this patient allows emergency access. Try again, or ask your administrator to "
-    "open the summary with `p2pledger access emergency open`.",
+    "open the emergency note with `p2pledger access emergency open`.",
     retry_s=10,
 )
 

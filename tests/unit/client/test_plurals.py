@@ -26,6 +26,7 @@ def test_only_one_is_singular():
         ("1 parts of the chart, of 1 authors only", "1 part of the chart, of 1 author only"),
         ("1 records are being erased by 1 holders", "1 record is being erased by 1 holder"),
         ("11 readers named on the consent card", "11 readers named on the consent card"),
+        ("opened without the ledger, from an emergency summary", "opened without the ledger, from an emergency note"),
         ("Ward 1 records", "Ward 1 records"),
     ],
 )
