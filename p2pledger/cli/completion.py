@@ -16,8 +16,7 @@ def completion(shell: str) -> None:
     \b
       eval "$(p2pledger completion bash)"
     """
-    from p2pledger.cli.main import root
-
+    root = click.get_current_context().find_root().command
     kind = get_completion_class(shell)
     assert kind is not None, f"click knows {shell}"
     click.echo(kind(root, {}, "p2pledger", "_P2PLEDGER_COMPLETE").source())

@@ -48,8 +48,8 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
 
         require_portal()  # Check this first. Only the portal needs the web server packages.
 
-        from p2pledger.cli.services.network import describe_proposals
         from p2pledger.demo.front_door import show_pages
+        from p2pledger.hospital.network_page import describe_proposals
 
         show_pages(console, folder, describe_proposals)
     elif profile == "full":

@@ -4,7 +4,7 @@ from typing import Any
 
 import click
 
-from p2pledger.cli.common.exit_statuses import ADVICE
+from p2pledger.cli.common.exit_statuses import ADVICE, exit_status
 from p2pledger.cli.common.output import CommandContext, with_session
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
@@ -39,8 +39,6 @@ def statuses() -> list[dict[str, Any]]:
 
 def codes() -> list[dict[str, Any]]:
     """Return a row for each refusal code, including the exit status that it causes."""
-    from p2pledger.cli.main import exit_status
-
     refusals = [code for code in Code if code is not Code.OK]
     return [
         {"name": code.name, "number": int(code), "status": exit_status(Refused(code)), "advice": code.advice}

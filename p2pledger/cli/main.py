@@ -10,30 +10,25 @@ import click
 from p2pledger.cli.common.exit_statuses import (
     BAD_CONFIG,
     FAILURE,
-    INTERRUPTED,
-    NOT_FOUND,
     OK,
-    REFUSED,
-    TRY_LATER,
-    UNPROVEN,
-    UNREACHABLE,
-    USAGE,
+    exit_status,
 )
 from p2pledger.cli.common.groups import RootGroup
 from p2pledger.cli.common.output import FORMS, HOME, ORGANISATION_KEYS, CommandContext
 from p2pledger.cli.common.values import Instant
 from p2pledger.primitives.errors import (
-    Code,
-    ConfigError,
-    InvalidInput,
     P2PLedgerError,
-    ProofError,
     Refused,
     Rejected,
-    Unavailable,
-    Unreachable,
-    UnusableStore,
 )
+
+_EPILOG = """
+To use a wallet on a machine without a home, also give --genesis and --node, or set P2PLEDGER_GENESIS and
+P2PLEDGER_NODES. The examples in the help assume that you have. PID always means a patient's id.
+
+Data goes to stdout and messages go to stderr. Exit statuses: 0 success, 1 failure, 2 wrong usage or invalid input,
+3 node unreachable, 4 refused by the ledger, 5 invalid proof, 6 not found, 75 try again later, 78 bad configuration.
+"""
 
 
 def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -> None:
@@ -44,7 +39,7 @@ def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -
         context.exit()
 
 
-@click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=RootGroup, epilog=_EPILOG, context_settings={"help_option_names": ["-h", "--help"]})
 @HOME
 @ORGANISATION_KEYS
 @click.option("--output", "form", type=click.Choice(FORMS), default="table", help="Output format. [default: table]")
@@ -74,41 +69,19 @@ def root(
 ) -> None:
     """A Byzantine-fault-tolerant ledger for healthcare consortia.
 
-    New here? Run 'p2pledger demo'. For help with a command, run 'p2pledger COMMAND --help'. A node keeps its keys,
-    settings and data in a directory called its home.
+    \b
+    Start here:
+      p2pledger demo                      Watch four members share a record.
+      p2pledger gateway try               Send requests to a FHIR gateway.
+      p2pledger genesis create-local DIR  Create a network of your own.
+      p2pledger start --home HOME         Run one of its nodes.
+      p2pledger status --home HOME        See how that node is doing.
+      p2pledger doctor --home HOME        Find out what is wrong.
 
-    To use a wallet on a machine without a home, also give --genesis and --node, or set P2PLEDGER_GENESIS and
-    P2PLEDGER_NODES. The examples in the help assume that you have. PID always means a patient's id.
-
-    Data goes to stdout and messages go to stderr. Exit statuses: 0 success, 1 failure, 2 wrong usage or invalid input,
-    3 node unreachable, 4 refused by the ledger, 5 invalid proof, 6 not found, 75 try again later, 78 bad configuration.
+    A node keeps its keys, settings and data in a directory called its home. For help with a command, run 'p2pledger
+    COMMAND --help'.
     """
     context.obj = CommandContext(home_flag, form, organisation_keys_flag, ledger_ms)
-
-
-def exit_status(error: BaseException) -> int:
-    """Return the exit status for an error. The first matching case wins, so subclasses come before their bases."""
-    match error:
-        case click.exceptions.Exit():
-            return error.exit_code
-        case click.UsageError():
-            return USAGE
-        case KeyboardInterrupt() | click.Abort():
-            return INTERRUPTED
-        case Refused() | Rejected():
-            return {Code.E_NOT_FOUND: NOT_FOUND, Code.E_BUSY: TRY_LATER}.get(error.code, REFUSED)
-        case InvalidInput():
-            return USAGE
-        case ConfigError() | UnusableStore():
-            return BAD_CONFIG
-        case Unreachable():
-            return UNREACHABLE
-        case Unavailable():
-            return TRY_LATER
-        case ProofError():
-            return UNPROVEN
-        case _:
-            return FAILURE
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

@@ -9,13 +9,14 @@ from time import time
 from typing import TypeAlias, TypedDict
 
 from p2pledger.chain.continuation import NextGenesis
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.node.home.home import Home, home_path, load_seed, read_bounded
+from p2pledger.node.home.home import Home, home_path
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.sdk.connector import account_key, load_genesis
 from p2pledger.sdk.journal import DAYS_DEFAULT, DAYS_MAX, DAYS_MIN
 from p2pledger.sdk.node_locator import NodeLocator, own_node, split_nodes
 from p2pledger.wallet.chain_recovery import require_consent
@@ -88,7 +89,7 @@ def resolve(options: Options) -> Target:
     genesis = options.get("genesis") or (None if is_placed else os.environ.get("P2PLEDGER_GENESIS"))
     texts = options.get("nodes") or ("" if "home" in options else os.environ.get("P2PLEDGER_NODES", ""))
     home = None if genesis else _load_home(options.get("home"))
-    founding = _load_genesis(Path(genesis or "")) if home is None else home.founding
+    founding = load_genesis(Path(genesis or "")) if home is None else home.founding
 
     def default_node() -> Node:
         if home is None:
@@ -113,18 +114,10 @@ def _load_home(given: StrPath | None) -> Home:
     return Home.load(folder, os.environ, organisation_keys=Path(keys) if keys else None)
 
 
-def _load_genesis(file: Path) -> VerifiedGenesis:
-    try:
-        return VerifiedGenesis(parse_genesis(read_bounded(file, GENESIS_BYTES_MAX)))
-    except (FileNotFoundError, InvalidInput) as error:
-        raise ConfigError(f"genesis {file}: {error}") from error
-
-
 def _organisation_key(home: Home | None) -> SigningKey:
     if home is None:
         raise InvalidInput("genesis also needs a key to sign with: pass wallet= and at=")
-    home.office()  # This says what to do if the organisation's keys are kept elsewhere.
-    return SigningKey(load_seed(home.layout.account_present))
+    return account_key(home)
 
 
 def _person(options: Options, home: Home | None, locator: NodeLocator) -> PersonKeys | None:

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from p2pledger.audit.accounting import Suspension
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.genesis import sign_card
-from p2pledger.cli.identities.wallet import PATIENT_CARD, read_patient_card
 from p2pledger.client.drafts import Draft
 from p2pledger.client.export import chain_in, read_export, verify_export, verify_line
 from p2pledger.custodian.service.patient_index import read_people
@@ -39,6 +38,7 @@ from p2pledger.records.consent_names import Names
 from p2pledger.wallet import guardians
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.passphrase import unseal
+from p2pledger.wallet.patient_cards import PATIENT_CARD, read_patient_card
 from p2pledger.wallet.phrase import phrase_of, secret_of
 from tests.fuzz.judging import INPUT_BYTES_MAX, Decoder
 from tests.fuzz.records import sample_of

@@ -11,8 +11,7 @@ from msgspec.structs import astuple
 from examples.application.counters import TOKENS, Move, key
 from p2pledger.chain.continuation import NextGenesis
 from p2pledger.chain.genesis import combine, parse_genesis
-from p2pledger.cli.governance.genesis import read_any
-from p2pledger.cli.services.network import describe_proposals
+from p2pledger.cli.governance.genesis_options import read_any
 from p2pledger.client import contracts
 from p2pledger.client.feed import open_feed
 from p2pledger.client.links import Node
@@ -20,6 +19,7 @@ from p2pledger.client.members import membership
 from p2pledger.contracts.parser import translate
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.changes import Deploy, Retire
+from p2pledger.hospital.network_page import describe_proposals
 from p2pledger.node.chain_recovery import new_chain
 from p2pledger.node.chain_recovery.closing_statement import close
 from p2pledger.node.genesis.ceremony import create_consortium

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.access_log.emergency import emergency
 from p2pledger.cli.common.connection import FILE, Connection, cosigner, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import CompartmentValue, DurationValue, Hex, ref_of
-from p2pledger.cli.consents.templates import explain_decision
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.limits import ACCESS_MS_MAX
@@ -27,7 +27,7 @@ DENIED = 4
 VERDICTS = ("justified", "unjustified", "unclear")
 
 
-@click.group(cls=CommandGroup, commands=[emergency])
+@click.group(cls=CommandGroup, commands=LazyCommands({"emergency": "access_log.emergency:emergency"}))
 def access() -> None:
     """Request access to records, and handle emergency access.
 
@@ -120,7 +120,6 @@ def request(
     from p2pledger.audit.disclosures import AccessStatement
     from p2pledger.cli.consents.consent_options import purpose_of
     from p2pledger.cli.consents.signing import read_card
-    from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.records.commitments import SALT_BYTES, record_handle
     from p2pledger.node.home.home import write_new
     from p2pledger.wallet.consents import request_access
@@ -175,6 +174,7 @@ def _patient_and_compartments(
 def _show_answer(connection: Connection, receipt: "Receipt") -> None:
     """Show the access decision, and exit with status 4 if it is a denial."""
     from p2pledger.audit import words
+    from p2pledger.sdk.record_access import explain_decision
     from p2pledger.wallet.consents import decision_of
 
     decided = decision_of(receipt.executed)
@@ -210,7 +210,6 @@ def review(connection: Connection, access_id: bytes, verdict: Any, note: str, op
     """
     import secrets
 
-    from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.client.emergency_openings import openings_of
     from p2pledger.health.access.break_glass import BtgReview
     from p2pledger.health.records.commitments import SALT_BYTES, commit

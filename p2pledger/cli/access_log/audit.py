@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.access_log.exposures import exposures
-from p2pledger.cli.access_log.gaps import LOST, gap_time_ms, require_whole
-from p2pledger.cli.access_log.gateway_details import details, fetch_details, fetch_gaps, vault_option
-from p2pledger.cli.access_log.watch import watch
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.languages import language_option
+from p2pledger.cli.common.log_gaps import LOST, gap_time_ms, require_whole
+from p2pledger.cli.common.options import vault_option
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
@@ -32,9 +30,14 @@ if TYPE_CHECKING:
 FORMATS = ("json", "csv", "fhir", "html", "pdf")
 _VERDICT = ["organisation", "proven up to", "caught", "kind", "epoch", "view", "height", "recorded at"]
 _COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "basis", "records", "released", "proven"]
+_SUBCOMMANDS = {
+    "exposures": "access_log.exposures:exposures",
+    "details": "access_log.gateway_details:details",
+    "watch": "access_log.watch:watch",
+}
 
 
-@click.group(cls=CommandGroup, commands=[details, exposures, watch])
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def audit() -> None:
     """Show, watch and export who accessed what, when and why."""
 
@@ -232,6 +235,7 @@ def export(
       p2pledger audit export log.json --pid $PID
     """
     from p2pledger.cli.access_log.audit_details import PatientLogExport
+    from p2pledger.hospital.access_details import fetch_details, fetch_gaps
     from p2pledger.node.home.home import write_new
 
     if subjects := (study is not None) + (package is not None) + vitals:

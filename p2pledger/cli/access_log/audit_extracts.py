@@ -4,9 +4,9 @@ from pathlib import Path
 
 from p2pledger.audit.csv_table import table
 from p2pledger.audit.extracts import COLUMNS, ExtractProofs, ask_extract, extract_of
-from p2pledger.cli.applications import medicine, vitals
-from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.common.connection import Connection, vitals_of
 from p2pledger.cli.common.output import say
+from p2pledger.medicines.trading import at_own_node, package_names, unit_handles
 from p2pledger.node.home.home import write_new
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.vitals.anchors import receipts_since
@@ -18,11 +18,11 @@ def proofs_of(connection: Connection, study: bytes | None, package: str | None, 
         return connection.ask(connection.anybody(), lambda ledger: ask_extract(ledger, "study", study))
     account = connection.organisation().account
     if package is not None:
-        (unit,) = medicine._units(medicine._names(connection), (package,))
-        return medicine._own_node(connection).ask(account, lambda ledger: ask_extract(ledger, "package", unit))
+        (unit,) = unit_handles(package_names(connection), (package,))
+        return at_own_node(connection).ask(account, lambda ledger: ask_extract(ledger, "package", unit))
     if not connection.home().layout.vitals.is_dir():
         raise InvalidInput("there is nothing to export: this home has never collected vital signs")
-    folder = vitals._folder(connection)
+    folder = vitals_of(connection)
     receipts = receipts_since(folder, since_ms or 0)
     return connection.ask(account, lambda ledger: ask_extract(ledger, "vitals", folder.gateway, receipts))
 

@@ -40,9 +40,9 @@ def seal(connection: Connection, summary: Path, recipient: str, target: Path) ->
     Give the encrypted file to that organisation.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.records.erase_request import box_of
     from p2pledger.node.home.home import read_bounded, write_new
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX, read_capsule, seal_summary
+    from p2pledger.sdk.lookups import box_of
 
     patient, member = connection.persona(), connection.member(recipient)
     try:

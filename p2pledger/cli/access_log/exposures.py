@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.access_log.gaps import require_whole
 from p2pledger.cli.common.connection import Connection, vault_of, with_connection
+from p2pledger.cli.common.log_gaps import require_whole
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.cli.common.values import Hex, Instant
@@ -43,6 +43,7 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
     Example:
       p2pledger audit exposures --until 2027-01-31
     """
+    from p2pledger.custodian.exposure_search import search_exposures
     from p2pledger.custodian.service.database import open_tables
 
     own = connection.organisation()
@@ -56,7 +57,7 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
         with progress_bar("patients") as report:
             for done, pid in enumerate(patients):
                 report(done, len(patients))
-                some, log = await _search(ledger, tables, pid)
+                some, log = await search_exposures(ledger, tables, pid)
                 found += (one for one in some if until_ms is None or one.line.time_ms < until_ms)
                 incomplete += [log] if log is not None and not log.is_whole else []
         return found, incomplete
@@ -84,25 +85,6 @@ def _own_patients(connection: Connection, tables: "Tables") -> list[bytes]:
             report(done, len(batches))
             pids.add(vault.manifest(batch).pid)
     return sorted(pids)
-
-
-async def _search(ledger: "LedgerClient", tables: "Tables", pid: bytes) -> "tuple[list[Exposure], PartialLog | None]":
-    """Return a patient's accesses to review, and her log. That is fetched only if she has ever denied something."""
-    from p2pledger import rules
-    from p2pledger.audit.exposures import ExposureSearch
-    from p2pledger.client.partial_log import available_log
-    from p2pledger.client.patients import patient_consents
-    from p2pledger.custodian.service.consent_cards import Cards
-    from p2pledger.health.consent.restrictions import Restrict
-
-    upgraded = (one.boundary.height + 1 for one in ledger.epochs.charters.known if rules.have(one.rules, Restrict))
-    held, cards = await patient_consents(ledger, pid), Cards(tables, lambda: ledger)
-    search = ExposureSearch(held, (), min(upgraded, default=None))
-    if not search.is_needed:
-        return [], None
-    openings = await cards.names(one.pid for one in held.identities)
-    log = await available_log(ledger, pid)
-    return list(ExposureSearch(held, openings, search.enforced_from).run(log)), log
 
 
 def _row(connection: Connection, found: "Exposure") -> dict[str, Any]:

@@ -5,21 +5,19 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import Connection, tables_of, with_connection
+from p2pledger.cli.common.options import vault_option
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, Unavailable
+from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.audit.leases import CheckedLease
     from p2pledger.health.access.log import LogLine
     from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.vault.details_wire import AccessDetail, DetailGap
+    from p2pledger.vault.details_wire import AccessDetail
 
-vault_option = click.option(
-    "--vault", metavar="HOST:PORT=NAME", help="For a patient: the custodian's vault service, which has the details."
-)
 _COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records", "proven"]
 _LEASE_MS_MAX = 320_000
 """The longest lease that any chain allows, and the time that its last request may take."""
@@ -45,12 +43,13 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
     """
     from p2pledger.audit.access_details import latest
     from p2pledger.audit.leases import check_leases
+    from p2pledger.hospital.access_details import stored_details
 
     if connection.wallet_file is not None and vault is None:
         raise InvalidInput("specify the custodian's vault service, which has the details: --vault HOST:PORT=NAME")
     asking, patient = connection.about(pid)
     lines = _proven_lines(connection, asking, patient)  # It comes first, so that the details cover all of its closes.
-    found = _as_stored(connection, patient, vault)
+    found = stored_details(connection, patient, vault)
     leases = check_leases(lines, found)
     proven = {one for lease in leases if lease.proof == "proven" for one in lease.answers}
     # A later detail replaces an earlier one with its id, which must not make a proven one disappear.
@@ -79,40 +78,10 @@ def _warn_of_restores(connection: Connection, since_ms: int) -> None:
 
 
 def _warn_of_gaps(connection: Connection, pid: bytes, vault: str, since_ms: int) -> None:
-    for one in (one for one in _ask_for_gaps(connection, pid, vault) if one.until_ms >= since_ms):
+    from p2pledger.hospital.access_details import fetch_gaps
+
+    for one in (one for one in fetch_gaps(connection, pid, vault) if one.until_ms >= since_ms):
         say(f"warning: the custodian may have lost the details of requests {_period(one.since_ms, one.until_ms)}")
-
-
-def fetch_gaps(connection: Connection, pid: bytes, vault: str | None) -> "tuple[DetailGap, ...]":
-    """Return the periods for which the result of `fetch_details` may be incomplete."""
-    from p2pledger.custodian.service.access_details import AccessDetails
-    from p2pledger.custodian.service.database import office_location
-
-    if vault is not None:
-        return _ask_for_gaps(connection, pid, vault)
-    if connection.wallet_file is not None or not office_location(connection.home()).exists():
-        return ()
-    return AccessDetails(tables_of(connection)).gaps()
-
-
-def _ask_for_gaps(connection: Connection, pid: bytes, vault: str) -> "tuple[DetailGap, ...]":
-    import trio
-
-    from p2pledger.cli.records.vault import vault_address
-    from p2pledger.vault.connection import open_vault
-    from p2pledger.vault.details_wire import GapsReply, ListGaps
-
-    address, key, chain = vault_address(connection, vault), connection.persona().signing, connection.founding().chain
-
-    async def ask() -> GapsReply:
-        async with open_vault(address, key, chain) as opened:
-            return await opened.ask(ListGaps(pid), GapsReply)
-
-    try:
-        return trio.run(ask).gaps
-    except (Rejected, Unavailable):
-        say("the custodian has not said whether a restore has lost details; earlier releases cannot")
-        return ()
 
 
 def _period(since_ms: int, until_ms: int) -> str:
@@ -142,48 +111,6 @@ def _report(leases: "list[CheckedLease]") -> None:
     if len(leases) > closed:
         say(f"{counted(len(leases) - closed, 'lease is', 'leases are')} not closed; more may have been shown")
     say("rows that are not proven are the custodian's statement; 'p2pledger audit log' shows the proven decisions")
-
-
-def fetch_details(connection: Connection, pid: bytes, vault: str | None) -> "list[AccessDetail]":
-    """Return a patient's access details from a vault service, or else from the home's own database, if there is one."""
-    from p2pledger.audit.access_details import latest
-
-    return latest(_as_stored(connection, pid, vault))
-
-
-def _as_stored(connection: Connection, pid: bytes, vault: str | None) -> "list[AccessDetail]":
-    import trio
-
-    from p2pledger.custodian.service.access_details import AccessDetails
-    from p2pledger.custodian.service.database import office_location, open_tables
-
-    if vault is not None:
-        return trio.run(_ask, connection, pid, vault)
-    if connection.wallet_file is not None or not office_location(connection.home()).exists():
-        return []
-    return AccessDetails(open_tables(connection.home(), connection.organisation().custodian)).of(pid)
-
-
-async def _ask(connection: Connection, pid: bytes, vault: str) -> "list[AccessDetail]":
-    import trio
-
-    from p2pledger.cli.records.vault import vault_address
-    from p2pledger.custodian.client import CustodianClient
-    from p2pledger.primitives.errors import P2PLedgerError
-    from p2pledger.vault.links import VaultConnectionPool
-
-    address, persona, chain = vault_address(connection, vault), connection.persona(), connection.founding().chain
-    found: list[AccessDetail] | P2PLedgerError
-    async with trio.open_nursery() as nursery:
-        office = CustodianClient(VaultConnectionPool(nursery, chain, persona.signing), address, persona.organisation)
-        try:
-            found = await office.details(pid)
-        except P2PLedgerError as error:  # Raised inside the nursery, it would become an exception group.
-            found = error
-        nursery.cancel_scope.cancel()
-    if isinstance(found, P2PLedgerError):
-        raise found
-    return found
 
 
 def _row(connection: Connection, detail: "AccessDetail") -> dict[str, Any]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE
+from p2pledger.cli.common.connection import FILE, Connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import ConfigError, ProofError
@@ -107,7 +107,6 @@ def _chain_before(known: "EpochConfigs") -> "ChainId | None":
 
 def _trusted(session: CommandContext, genesis: str | None) -> "tuple[ChainId, EpochConfigs | None]":
     """Return the chain id to trust and its known epoch configurations. Raise ConfigError if no chain is given."""
-    from p2pledger.cli.common.connection import Connection
     from p2pledger.primitives.ids import ChainId
 
     if genesis is not None and re.fullmatch(r"[0-9a-fA-F]{64}", genesis):

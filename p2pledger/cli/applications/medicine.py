@@ -1,30 +1,20 @@
 """`p2pledger medicine`: track serialised packages from the manufacturer to the patient."""
 
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.applications.medicine_alerts import alerts
-from p2pledger.cli.applications.medicine_server import serve
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
+from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health.medicines.stock import UnitStatus
-    from p2pledger.medicines.client import PackageCheck, PackageNames, Trader
-    from p2pledger.medicines.epcis.gs1 import Gs1Code
-    from p2pledger.medicines.order_execution import OrderExecutor
-    from p2pledger.primitives.codec import Record
-    from p2pledger.primitives.crypto import SigningKey
 
 CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
 PACK = click.argument("pack", metavar="SSCC")
@@ -40,18 +30,23 @@ VALID_FOR = click.option(
     help="How long the draft stays valid; less than 24h.",
 )
 DRAFT_FILE = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
+_SUBCOMMANDS = {
+    "alerts": "applications.medicine_alerts:alerts",
+    "serve": "applications.medicine_server:serve",
+    "capture": "applications.medicine_documents:capture",
+    "document": "applications.medicine_documents:document",
+    "validate": "applications.medicine_documents:validate",
+}
 
 
-@click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE")
+@click.group(
+    cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE", commands=LazyCommands(_SUBCOMMANDS)
+)
 def medicine() -> None:
     """Commission, ship, check, dispense and recall medicines.
 
     CODE is the GS1 barcode on a package, either as a scanner types it or written as (01)…(21)…
     """
-
-
-medicine.add_command(alerts)
-medicine.add_command(serve)
 
 
 # Names
@@ -69,6 +64,7 @@ def names(connection: Connection, partner: str | None, take: bool, file: Path | 
     import secrets
 
     from p2pledger.client.encryption import seal_to
+    from p2pledger.medicines.trading import package_names
     from p2pledger.node.home.home import read_bounded, write_new
 
     place = connection.home().layout.medicine_names
@@ -81,23 +77,11 @@ def names(connection: Connection, partner: str | None, take: bool, file: Path | 
         say("the naming key is installed")
     elif partner is not None:
         assert file is not None
-        write_new(file, seal_to(connection.card(partner).box, _names(connection).key), 0o600)
+        write_new(file, seal_to(connection.card(partner).box, package_names(connection).key), 0o600)
         say(f"only {partner} can open {file}. They import it with: p2pledger medicine names --take {file.name}")
     else:
         write_new(place, secrets.token_hex(32).encode() + b"\n", 0o600)
         say("next, for each member that trades: p2pledger medicine names --for ORGANISATION FILE")
-
-
-def _names(connection: Connection) -> "PackageNames":
-    from p2pledger.medicines.client import PackageNames
-    from p2pledger.node.home.home import load_seed
-
-    place = connection.home().layout.medicine_names
-    if not place.exists():
-        raise ConfigError(
-            f"the naming key {place} is missing: ask a trading member to run 'medicine names --for' for you"
-        )
-    return PackageNames(load_seed(place))
 
 
 # Commissioning
@@ -109,8 +93,12 @@ def _names(connection: Connection) -> "PackageNames":
 def product(connection: Connection, gtin: str) -> None:
     """Register a product by its GTIN, as its manufacturer."""
     from p2pledger.health.medicines.contracts import ProductRegister
+    from p2pledger.medicines.epcis.gs1 import read_code
+    from p2pledger.medicines.trading import package_names, submit_as_organisation
 
-    _as_organisation(connection, ProductRegister(_names(connection).product(_printed(f"(01){gtin}").gtin or "")))
+    submit_as_organisation(
+        connection, ProductRegister(package_names(connection).product(read_code(f"(01){gtin}").gtin or ""))
+    )
 
 
 @medicine.command("commission")
@@ -130,13 +118,15 @@ def commission(connection: Connection, serials: Path, gtin: str, lot: str, expir
     from p2pledger.health.medicines.contracts import UnitsCommission
     from p2pledger.medicines.client import batches
     from p2pledger.medicines.client import commission as put
+    from p2pledger.medicines.epcis.gs1 import read_code
     from p2pledger.medicines.serial_lists import read_serials
+    from p2pledger.medicines.trading import pack_name, package_names
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import Millis
 
-    naming, printed = _names(connection), _printed(f"(01){gtin}(17){expires}(10){lot}")
+    naming, printed = package_names(connection), read_code(f"(01){gtin}(17){expires}(10){lot}")
     assert printed.gtin is not None and printed.expires_ms is not None and printed.lot is not None
-    case = _pack_name(pack)
+    case = pack_name(pack)
     lines = read_serials(read_text(serials, 256 * 1024 * 1024), serials.name, replace(printed, sscc=case))
     made = [
         UnitsCommission(
@@ -163,8 +153,9 @@ def address(connection: Connection) -> None:
     Send it through other members' nodes with --node, because your own node would reveal whose address it is.
     """
     from p2pledger.medicines.client import active_members, new_trade_key, next_key
+    from p2pledger.medicines.trading import at_own_node, sender_of, trader_of
 
-    trader, own = _trader(connection), _own_node(connection)
+    trader, own = trader_of(connection), at_own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
 
     async def prepare(ledger: "LedgerClient") -> Any:
@@ -172,7 +163,7 @@ def address(connection: Connection) -> None:
         return new_trade_key(trader, await active_members(ledger), connection.founding().chain, period, number)
 
     key, operation = own.ask(trader.wallet.account, prepare)
-    _sender(connection)(key, lambda ledger: ledger.submit(operation))
+    sender_of(connection)(key, lambda ledger: ledger.submit(operation))
     connection.session.show({"address": key.public})
 
 
@@ -188,12 +179,12 @@ def stop(connection: Connection, address: bytes, members: tuple[str, ...], valid
     Its goods cannot move until a member gets them with 'medicine take-over'. A majority of the members, including you,
     must sign the draft with 'tx sign'.
     """
-    from p2pledger.cli.governance.tx import make_draft
     from p2pledger.medicines.client import stop_operation
+    from p2pledger.medicines.trading import at_own_node
     from p2pledger.primitives.ids import AccountKey
 
     account = connection.organisation().account
-    operation = _own_node(connection).ask(account, lambda ledger: stop_operation(ledger, AccountKey(address)))
+    operation = at_own_node(connection).ask(account, lambda ledger: stop_operation(ledger, AccountKey(address)))
     make_draft(connection, account, operation, [connection.member(name) for name in members], target, valid_ms)
 
 
@@ -211,12 +202,12 @@ def take_over(
     The address is stopped for good, and you hold its goods under your own name. A majority of the members, including
     you, must sign the draft with 'tx sign'. This needs protocol version 4.
     """
-    from p2pledger.cli.governance.tx import make_draft
     from p2pledger.medicines.client import take_over_operations
+    from p2pledger.medicines.trading import at_own_node
     from p2pledger.primitives.ids import AccountKey
 
     account = connection.organisation().account
-    operations = _own_node(connection).ask(account, lambda ledger: take_over_operations(ledger, AccountKey(address)))
+    operations = at_own_node(connection).ask(account, lambda ledger: take_over_operations(ledger, AccountKey(address)))
     make_draft(connection, account, operations, [connection.member(name) for name in members], target, valid_ms)
 
 
@@ -228,9 +219,10 @@ def take_over(
 def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
     """Ship a case or pallet, named by the code on its label."""
     from p2pledger.health.medicines.contracts import PackShip
+    from p2pledger.medicines.trading import submit_as_holder
     from p2pledger.primitives.ids import AccountKey
 
-    _as_holder(connection, pack, lambda handle: PackShip(handle, AccountKey(to), is_return))
+    submit_as_holder(connection, pack, lambda handle: PackShip(handle, AccountKey(to), is_return))
 
 
 @medicine.command("cancel-shipment")
@@ -239,8 +231,9 @@ def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
 def cancel_shipment(connection: Connection, pack: str) -> None:
     """Cancel the shipment of a pack that the recipient has not received yet."""
     from p2pledger.health.medicines.contracts import PackShipVoid
+    from p2pledger.medicines.trading import submit_as_holder
 
-    _as_holder(connection, pack, PackShipVoid)
+    submit_as_holder(connection, pack, PackShipVoid)
 
 
 @medicine.command("receive")
@@ -254,10 +247,11 @@ def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]
     """
     from p2pledger.health.medicines.contracts import PackReceive
     from p2pledger.medicines.client import contact
+    from p2pledger.medicines.trading import submit_as_holder
 
     own = connection.organisation().organisation
     contacts = tuple(contact(own, connection.card(name).box) for name in tell)
-    _as_holder(connection, pack, lambda handle: PackReceive(handle, units, contacts), is_receiver=True)
+    submit_as_holder(connection, pack, lambda handle: PackReceive(handle, units, contacts), is_receiver=True)
 
 
 @medicine.command("move")
@@ -268,10 +262,11 @@ def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]
 def move(connection: Connection, codes: tuple[str, ...], source: str, target: str) -> None:
     """Move packages from one pack to another."""
     from p2pledger.health.medicines.contracts import UnitsMove
+    from p2pledger.medicines.trading import pack_name, package_names, submit_as_holder, unit_handles
 
-    naming = _names(connection)
-    units = _units(naming, codes)
-    _as_holder(connection, source, lambda handle: UnitsMove(handle, naming.pack(_pack_name(target)), units))
+    naming = package_names(connection)
+    units = unit_handles(naming, codes)
+    submit_as_holder(connection, source, lambda handle: UnitsMove(handle, naming.pack(pack_name(target)), units))
 
 
 @medicine.command("put")
@@ -283,9 +278,10 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
     from p2pledger.health.medicines.contracts import PackPut
     from p2pledger.medicines.capture import EventPlan, PackOrder
     from p2pledger.medicines.order_execution import OrderRefused
+    from p2pledger.medicines.trading import executor_of, pack_name
 
-    executor, name = _executor(connection), _pack_name(pack)
-    outer = None if into is None else executor.names.pack(_pack_name(into))
+    executor, name = executor_of(connection), pack_name(pack)
+    outer = None if into is None else executor.names.pack(pack_name(into))
     if not executor.carry_out(EventPlan((PackOrder(name, PackPut(executor.names.pack(name), outer)),))):
         raise OrderRefused(Code.E_STATE, f"nothing was moved: {name} is already where you asked to put it")
 
@@ -299,8 +295,9 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
 def check(connection: Connection, codes: tuple[str, ...]) -> None:
     """Check that packages are genuine and can be dispensed. The command fails if any of them cannot."""
     from p2pledger.client.time_display import moment
+    from p2pledger.medicines.trading import check_packages, package_names
 
-    naming, found = _names(connection), _checked(connection, codes)
+    naming, found = package_names(connection), check_packages(connection, codes)
     rows = [
         {
             "serial": one.serial,
@@ -317,18 +314,6 @@ def check(connection: Connection, codes: tuple[str, ...]) -> None:
         raise Refused(bad)
 
 
-def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Gs1Code, PackageCheck]]":
-    from p2pledger.medicines.client import check as check_package
-
-    trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
-    printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
-
-    async def work(ledger: "LedgerClient") -> "list[tuple[Gs1Code, PackageCheck]]":
-        return [(one, await check_package(ledger, naming, one, trader, now_ms)) for one in printed]
-
-    return own.ask(trader.wallet.account, work)
-
-
 @medicine.command("dispense")
 @CODES
 @with_connection
@@ -336,17 +321,18 @@ def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
     """Dispense packages to a patient. If anything is wrong with one of them, none is dispensed."""
     from p2pledger.health.medicines.contracts import UnitsDispense
     from p2pledger.medicines.capture import EventPlan
+    from p2pledger.medicines.trading import check_packages, executor_of, package_names, unit_handles
 
-    units = _units(_names(connection), codes)
+    units = unit_handles(package_names(connection), codes)
     if len(units) < len(codes):
         raise InvalidInput(
             "two of these codes have the same serial number: a package was scanned twice, or one is a copy"
         )
-    for printed, checked in _checked(connection, codes):  # The contract cannot see the printed lot and date.
+    for printed, checked in check_packages(connection, codes):  # The contract cannot see the printed lot and date.
         if checked.verdict is not Code.OK:
             say(f"{printed.serial}: {checked.detail}")
             raise Refused(checked.verdict)
-    _executor(connection).carry_out(EventPlan((UnitsDispense(units, None),)))
+    executor_of(connection).carry_out(EventPlan((UnitsDispense(units, None),)))
 
 
 @medicine.command("end")
@@ -359,8 +345,9 @@ def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
     The code of a case or pallet stands for all packages inside it.
     """
     from p2pledger.health.medicines.stock import UnitStatus
+    from p2pledger.medicines.trading import set_fate
 
-    _set_fate(connection, codes, UnitStatus.DESTROYED if how == "destroyed" else UnitStatus.INACTIVE)
+    set_fate(connection, codes, UnitStatus.DESTROYED if how == "destroyed" else UnitStatus.INACTIVE)
 
 
 @medicine.command("hold")
@@ -373,8 +360,9 @@ def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
     The code of a case or pallet stands for all packages inside it.
     """
     from p2pledger.health.medicines.stock import UnitStatus
+    from p2pledger.medicines.trading import set_fate
 
-    _set_fate(connection, codes, UnitStatus.THERE if clear else UnitStatus.HELD_BACK)
+    set_fate(connection, codes, UnitStatus.THERE if clear else UnitStatus.HELD_BACK)
 
 
 @medicine.command("suspect")
@@ -388,15 +376,16 @@ def suspect(connection: Connection, code: str) -> None:
     """
     from p2pledger.health.medicines.contracts import UnitSuspect
     from p2pledger.medicines.client import is_with_us
+    from p2pledger.medicines.trading import at_own_node, package_names, submit_as_organisation, trader_of, unit_handles
 
-    (unit,) = _units(_names(connection), (code,))
-    trader, own = _trader(connection), _own_node(connection)
+    (unit,) = unit_handles(package_names(connection), (code,))
+    trader, own = trader_of(connection), at_own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
     if own.ask(trader.wallet.account, lambda ledger: is_with_us(ledger, unit, trader, now_ms)):
         raise InvalidInput(
             "on the ledger this package is yours, or in transit to you; if in doubt, use 'medicine hold'"
         )
-    _as_organisation(connection, UnitSuspect(unit))
+    submit_as_organisation(connection, UnitSuspect(unit))
 
 
 # Recalls
@@ -410,8 +399,9 @@ def suspect(connection: Connection, code: str) -> None:
 def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
     """Recall a lot, as its manufacturer or an agency. It can then only be returned or destroyed."""
     from p2pledger.health.medicines.contracts import LotRecall
+    from p2pledger.medicines.trading import lot_handle, submit_as_organisation
 
-    _as_organisation(connection, LotRecall(_lot(connection, gtin, lot), not ends))
+    submit_as_organisation(connection, LotRecall(lot_handle(connection, gtin, lot), not ends))
     if not ends:
         say(f"to see who holds the lot: p2pledger medicine holders --gtin {gtin} --lot {lot}")
 
@@ -424,8 +414,9 @@ def holders(connection: Connection, gtin: str, lot: str) -> None:
     """Show who holds packages of a lot. Holders appear by name if they named you with 'receive --tell'."""
     from p2pledger.medicines.client import holders as ask
     from p2pledger.medicines.client import opened_contact
+    from p2pledger.medicines.trading import lot_handle
 
-    wallet, handle = connection.organisation(), _lot(connection, gtin, lot)
+    wallet, handle = connection.organisation(), lot_handle(connection, gtin, lot)
     members = {member.organisation: member.name for member in connection.members()}
     rows = []
     for one in connection.ask(wallet.account, lambda ledger: ask(ledger, handle)):
@@ -433,117 +424,3 @@ def holders(connection: Connection, gtin: str, lot: str) -> None:
         name = None if known is None else members.get(known, known.hex())
         rows.append({"holder": name or one.owner.hex(), "units": one.units, "on its way": one.to is not None})
     connection.session.show_all(rows, ["holder", "units", "on its way"])
-
-
-# Helpers for codes, keys and transactions
-
-
-def _printed(text: str) -> "Gs1Code":
-    from p2pledger.medicines.epcis.gs1 import read_code
-
-    return read_code(text)
-
-
-def _pack_name(text: str) -> str:
-    """Return the name of a package or pack from its scanned code, or from the 18 digits of an SSCC."""
-    from p2pledger.medicines.history import known_as
-
-    found = known_as(_printed(f"(00){text}" if text.isdigit() and len(text) == 18 else text))
-    if found is None:
-        raise InvalidInput(f"{text!r} has neither an SSCC (00) nor a serial number (21): scan the label again")
-    return found
-
-
-def _units(naming: "PackageNames", codes: tuple[str, ...]) -> tuple[bytes, ...]:
-    found = [_printed(code) for code in codes]
-    if any(one.gtin is None or one.serial is None for one in found):
-        raise InvalidInput("a code has no serial number (21): scan the square code on the package itself")
-    return tuple(sorted({naming.unit(one.gtin or "", one.serial or "") for one in found}))
-
-
-def _lot(connection: Connection, gtin: str, lot: str) -> bytes:
-    printed = _printed(f"(01){gtin}(10){lot}")
-    return _names(connection).lot(printed.gtin or "", printed.lot or "")
-
-
-def _trader(connection: Connection) -> "Trader":
-    from p2pledger.medicines.client import Trader
-
-    return Trader(connection.organisation())
-
-
-def _own_node(connection: Connection) -> Connection:
-    """Return a connection to the home's own node only, for queries in the organisation's name.
-
-    Other members' nodes (--node) get only the transactions of trade keys. A query about a key or a pack would tell them
-    whose it is.
-    """
-    from dataclasses import replace
-
-    return replace(connection, genesis_file=None, node_texts=())
-
-
-def _sender(connection: Connection) -> "Callable[..., Any]":
-    """Return `connection.ask`, which warns once if it sends an address's transaction through our own node."""
-    has_warned = False
-
-    def send(key: "SigningKey", work: "Callable[[LedgerClient], Any]") -> Any:
-        nonlocal has_warned
-        if not (has_warned or connection.node_texts) and key.public != connection.organisation().account.public:
-            has_warned = True
-            say("warning: your own node submits this, which shows whose address it is; name others with --node")
-        return connection.ask(key, work)
-
-    return send
-
-
-def _as_organisation(connection: Connection, operation: "Record") -> None:
-    connection.ask(connection.organisation().account, lambda ledger: ledger.submit(operation))
-
-
-def _as_holder(
-    connection: Connection,
-    pack: str,
-    operation: "Callable[[bytes], Record]",
-    is_receiver: bool = False,
-) -> None:
-    """Submit an operation on a pack, signed by our key that holds the pack or that it was shipped to."""
-    from p2pledger.medicines.client import outermost_pack
-
-    handle, trader = _names(connection).pack(_pack_name(pack)), _trader(connection)
-    own = _own_node(connection)
-    now_ms = own.time_ms(trader.wallet.account)
-
-    async def signer(ledger: "LedgerClient") -> "SigningKey | None":
-        found = await outermost_pack(ledger, handle)
-        return await trader.signer_for(ledger, found.to if is_receiver else found.owner, now_ms)
-
-    key = own.ask(trader.wallet.account, signer)
-    if key is None:
-        raise Refused(Code.E_ACTOR if is_receiver else Code.E_NOT_OWNER)
-    _sender(connection)(key, lambda ledger: ledger.submit(operation(handle)))
-
-
-def _executor(connection: Connection) -> "OrderExecutor":
-    from p2pledger.medicines.order_execution import OrderExecutor
-
-    trader, own = _trader(connection), _own_node(connection)
-    return OrderExecutor(
-        _names(connection), trader, own.ask, _sender(connection), partial(own.time_ms, trader.wallet.account)
-    )
-
-
-def _set_fate(connection: Connection, codes: tuple[str, ...], fate: "UnitStatus") -> None:
-    """Give a fate to the packages with these codes, and to all packages inside the packs with these codes."""
-    from p2pledger.medicines.capture import ContentsOrder, EventPlan, fate_operations
-    from p2pledger.medicines.order_execution import OrderRefused
-
-    executor, named = _executor(connection), {_pack_name(code): code for code in codes}
-    packs = {name for name in named if name.isdigit()} | executor.packs_among(named)
-    units = _units(executor.names, tuple(code for name, code in named.items() if name not in packs))
-    orders = (*fate_operations(units, fate), *(ContentsOrder(pack, fate) for pack in sorted(packs)))
-    if not executor.carry_out(EventPlan(orders)):
-        raise OrderRefused(Code.E_UNIT_GONE, "no packages are left inside the given cases or pallets")
-
-
-from p2pledger.cli.applications import medicine_documents as _documents  # noqa: E402, F401  (more commands)

@@ -23,11 +23,11 @@ def alerts(connection: Connection, since_ms: int | None) -> None:
 
     The ledger has handles instead of codes. 'medicine check --output json' shows the handle of a code.
     """
-    from p2pledger.cli.applications.medicine import _own_node, _trader
     from p2pledger.medicines.alerts import alert_heights, alerts_at
+    from p2pledger.medicines.trading import at_own_node, trader_of
     from p2pledger.storage.block_reader import reading_blocks
 
-    trader, own = _trader(connection), _own_node(connection)
+    trader, own = trader_of(connection), at_own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
     with reading_blocks(connection.home().ledger) as reader:
         from_ms = now_ms - DAY_MS if since_ms is None else since_ms

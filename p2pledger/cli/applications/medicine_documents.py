@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.applications import medicine as commands
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
@@ -15,11 +14,7 @@ from p2pledger.primitives.errors import InvalidInput, Refused
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from p2pledger.custodian.service.database import Tables
-    from p2pledger.medicines.capture import CaptureOptions
-    from p2pledger.medicines.capture_job import CaptureJob
     from p2pledger.medicines.epcis.events import Event
-    from p2pledger.medicines.event_store import CapturedEvents
 
 
 @click.command("capture")
@@ -46,10 +41,12 @@ def capture(
     Each event is carried out only once. After a failure, run the command again and it resumes where it stopped.
     """
     from p2pledger.medicines.capture import CaptureOptions, read_partners
+    from p2pledger.medicines.capture_setup import capture_job, contacts
+    from p2pledger.medicines.trading import pack_name
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import AccountKey
 
-    case, receiver = None if pack is None else commands._pack_name(pack), None if to is None else AccountKey(to)
+    case, receiver = None if pack is None else pack_name(pack), None if to is None else AccountKey(to)
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
     unsaid = None if keep_only else CaptureOptions(case, receiver, units, contacts(connection, tell), known)
     rows: list[dict[str, object]] = []
@@ -61,17 +58,6 @@ def capture(
         event = {"time": done.event.event_time, "place": _place(done.event), "step": done.event.biz_step}
         rows.append({**event, "result": done.result, "note": done.note})
     connection.session.show_all(rows, ["time", "place", "step", "result", "note"])
-
-
-def capture_job(connection: Connection, events: "Sequence[Event]", unsaid: "CaptureOptions | None") -> "CaptureJob":
-    """Prepare a job that stores EPCIS events and carries them out on the ledger. Raises InvalidInput.
-
-    `unsaid` supplies the details that the events leave out. If it is None, the job only stores the events.
-    """
-    from p2pledger.medicines.capture_job import CaptureJob
-
-    ledger = None if unsaid is None else (commands._executor(connection), unsaid)
-    return CaptureJob(events, _captured(connection), ledger, now)
 
 
 @click.command("validate")
@@ -120,15 +106,17 @@ def _place(event: "Event") -> str | None:
 @with_connection
 def document(connection: Connection, code: str, xml: bool) -> None:
     """Write the captured history of a package or pack to stdout as an EPCIS document."""
+    from p2pledger.medicines.capture_setup import captured_events
     from p2pledger.medicines.epcis.documents import write_document
     from p2pledger.medicines.epcis.event_hash import with_ids
+    from p2pledger.medicines.epcis.gs1 import read_code
     from p2pledger.medicines.epcis.xml import write_xml
     from p2pledger.medicines.history import known_as, package_history
 
-    name = known_as(commands._printed(code))
+    name = known_as(read_code(code))
     if name is None:
         raise InvalidInput("the code has no serial number (21): scan the square code on the package itself")
-    events = package_history(name, _captured(connection).about)
+    events = package_history(name, captured_events(connection).about)
     if not events:
         raise InvalidInput(f"no captured event mentions {name}")
     write = write_xml if xml else write_document
@@ -137,38 +125,7 @@ def document(connection: Connection, code: str, xml: bool) -> None:
 
 def now() -> str:
     """Return the current time in the format of EPCIS documents."""
-    from datetime import UTC, datetime
-
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.medicines.capture_setup import document_time
 
-    return datetime.fromtimestamp(now_ms() / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
-def contacts(connection: Connection, tell: "Sequence[str]") -> tuple[bytes, ...]:
-    """Return this organisation's id, encrypted for each member in `tell`, so that they can reach it in a recall."""
-    from p2pledger.medicines.client import contact
-
-    return tuple(contact(connection.organisation().organisation, connection.card(name).box) for name in tell)
-
-
-def tables(connection: Connection) -> "Tables":
-    """Open the custodian service's database (`office.db`) in the home directory."""
-    from p2pledger.custodian.service.database import open_tables
-
-    return open_tables(connection.home(), connection.organisation().custodian)
-
-
-def _captured(connection: Connection) -> "CapturedEvents":
-    from p2pledger.medicines.event_store import CapturedEvents
-
-    return CapturedEvents(tables(connection))
-
-
-def _join() -> None:
-    """Add these commands to the `medicine` group, whose module imports this one last."""
-    commands.medicine.add_command(capture)
-    commands.medicine.add_command(document)
-    commands.medicine.add_command(validate)
-
-
-_join()
+    return document_time(now_ms())

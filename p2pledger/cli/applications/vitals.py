@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, vitals_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.records.record_ingest import ONE_TIME, WITHOUT_RELEASE
+from p2pledger.cli.records.ingesting import ONE_TIME, WITHOUT_RELEASE, IngestOptions, ingest_files
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.extras import how_to_install
@@ -58,7 +58,7 @@ def serve(
     from p2pledger.vitals.senders import AllowedSenders
     from p2pledger.vitals.server import VitalsService
 
-    address, folder, account = Address.parse(listen), _folder(connection), connection.organisation().account
+    address, folder, account = Address.parse(listen), vitals_of(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
     if mqtt is None and (mqtt_password or mqtt_ca):
         raise InvalidInput("--mqtt-password and --mqtt-ca need --mqtt, which names the broker")
@@ -119,7 +119,7 @@ def take(connection: Connection, files: tuple[Path, ...], again: bool) -> None:
     from p2pledger.vitals.anchors import anchor_all
     from p2pledger.vitals.exports import take_exports
 
-    folder = _folder(connection)
+    folder = vitals_of(connection)
     summary = take_exports(folder, files, now_ms(), again=again)
     _warn_of(summary)
     anchored = connection.ask(connection.organisation().account, lambda ledger: anchor_all(ledger, folder))
@@ -166,7 +166,7 @@ def file(connection: Connection, beds: Path, patients: Path, one_time: bool, wit
     from p2pledger.vitals.beds import read_stays, unused_columns
     from p2pledger.vitals.filing import VitalsFiling
 
-    folder, bed_list = _folder(connection), read_text(beds, 64 * 1024 * 1024)
+    folder, bed_list = vitals_of(connection), read_text(beds, 64 * 1024 * 1024)
     stays, known = read_stays(bed_list, beds.name), patients_given((), patients)
     if unused := unused_columns(bed_list):
         say(f"warning: these columns of {beds.name} are not used: {', '.join(map(repr, unused))}")
@@ -180,8 +180,7 @@ def file(connection: Connection, beds: Path, patients: Path, one_time: bool, wit
         if not records.stat().st_size:
             say("there is nothing to file")
             return
-        options = [f"--patients={patients}", *["--one-time"] * one_time, *["--without-release"] * without_release]
-        _ingest(connection, records, options)
+        _ingest(connection, records, patients, one_time, without_release)
         filing.remove_filed()
 
 
@@ -199,16 +198,14 @@ def _tell_unfiled(filing: "VitalsFiling") -> None:
         )
 
 
-def _ingest(connection: Connection, records: Path, options: list[str]) -> None:
-    """Run `record ingest`. Raises InvalidInput if it left out anything other than an outdated version."""
-    from p2pledger.cli.main import root
+def _ingest(connection: Connection, records: Path, patients: Path, one_time: bool, without_release: bool) -> None:
+    """Ingest the records. Raises InvalidInput if it left out anything other than an outdated version."""
     from p2pledger.custodian.ingest.reingest import OLDER_VERSION
 
     left_out = records.with_name("left-out.csv")
-    words = ["record", "ingest", str(records), f"--left-out={left_out}", "--yes", *options]
-    words += [f"--home={connection.home().layout.root}", f"--output={connection.session.form}"]
-    words += [f"--node={one}" for one in connection.node_texts]
-    root.main(words, standalone_mode=False)
+    ingest_files(
+        connection, [records], IngestOptions((), patients, None, left_out, one_time, without_release, yes=True)
+    )
     if any(not line.startswith(OLDER_VERSION) for line in left_out.read_text("utf-8").splitlines()[1:]):
         raise InvalidInput("some samples did not become records (see above), so the gateway keeps all minutes")
 
@@ -239,7 +236,7 @@ def prove(connection: Connection, record: Path, taken: str, target: Path) -> Non
             "began or ended are filed without a proof"
         )
     wanted = min(covering, key=lambda one: min(abs(time - time_ms) for time, _, _ in one.stream.readings))
-    folder, epochs = _folder(connection), connection.epochs()
+    folder, epochs = vitals_of(connection), connection.epochs()
     evidence = decode(ReceiptEvidence, folder.proof(wanted.number), PROOF_BYTES_MAX)
     if not epochs.reaches(evidence.anchor):  # The home's cache lacks the changes of members since the genesis.
         connection.ask(connection.organisation().account, lambda ledger: ledger.update_epochs())
@@ -290,9 +287,3 @@ def _rows(stream: "StreamMinute") -> list[dict[str, object]]:
         rows.append(row | {name: text for name, text in details.items() if text != usual[name]})
         rows[-1]["time_ms"] = one.time_ms
     return rows
-
-
-def _folder(connection: Connection) -> "GatewayFolder":
-    from p2pledger.vitals.minutes import GatewayFolder
-
-    return GatewayFolder(connection.home().layout.vitals, connection.organisation().custodian.box)

@@ -4,8 +4,6 @@ import time
 
 import click
 
-from p2pledger.cli.common.output import CommandContext
-
 
 def machine_ms() -> int:
     """Return this machine's time in milliseconds since the Unix epoch."""
@@ -15,5 +13,4 @@ def machine_ms() -> int:
 def now_ms() -> int:
     """Return this machine's time, or --ledger-time if that is later."""
     context = click.get_current_context(silent=True)
-    session = None if context is None else context.find_object(CommandContext)
-    return max(machine_ms(), 0 if session is None else session.ledger_ms)
+    return max(machine_ms(), 0 if context is None else getattr(context.obj, "ledger_ms", 0))

@@ -2,6 +2,20 @@
 
 from collections.abc import Mapping
 
+import click
+
+from p2pledger.primitives.errors import (
+    Code,
+    ConfigError,
+    InvalidInput,
+    ProofError,
+    Refused,
+    Rejected,
+    Unavailable,
+    Unreachable,
+    UnusableStore,
+)
+
 OK = 0
 FAILURE = 1
 USAGE = 2
@@ -28,3 +42,28 @@ ADVICE: Mapping[int, str] = {
     BAD_CONFIG: "A key, the genesis, a setting, a store or the home is unusable. Repair it as the message says.",
     INTERRUPTED: "Interrupted from the keyboard.",
 }
+
+
+def exit_status(error: BaseException) -> int:
+    """Return the exit status for an error. The first matching case wins, so subclasses come before their bases."""
+    match error:
+        case click.exceptions.Exit():
+            return error.exit_code
+        case click.UsageError():
+            return USAGE
+        case KeyboardInterrupt() | click.Abort():
+            return INTERRUPTED
+        case Refused() | Rejected():
+            return {Code.E_NOT_FOUND: NOT_FOUND, Code.E_BUSY: TRY_LATER}.get(error.code, REFUSED)
+        case InvalidInput():
+            return USAGE
+        case ConfigError() | UnusableStore():
+            return BAD_CONFIG
+        case Unreachable():
+            return UNREACHABLE
+        case Unavailable():
+            return TRY_LATER
+        case ProofError():
+            return UNPROVEN
+        case _:
+            return FAILURE

@@ -1,6 +1,6 @@
 """Command groups that load their commands lazily, resolve hidden aliases and print complete summaries."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from importlib import import_module
 
 import click
@@ -12,6 +12,29 @@ SUMMARY_CHARACTERS_MAX = 400
 """The length limit for a command's summary in the help. It is longer than any command's first sentence, which click
 would otherwise cut off at the end of the line.
 """
+
+
+class LazyCommands(MutableMapping[str, click.Command]):
+    """A group's subcommands. Those in other modules are given as `module:attribute`, and imported on first use."""
+
+    def __init__(self, targets: Mapping[str, str]) -> None:
+        self._commands: dict[str, click.Command | str] = {**targets}
+
+    def __getitem__(self, name: str) -> click.Command:
+        found = self._commands[name]
+        return _load(found) if isinstance(found, str) else found
+
+    def __setitem__(self, name: str, command: click.Command) -> None:
+        self._commands[name] = command
+
+    def __delitem__(self, name: str) -> None:
+        del self._commands[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._commands)
+
+    def __len__(self) -> int:
+        return len(self._commands)
 
 
 class CommandGroup(click.Group):
@@ -61,12 +84,7 @@ class RootGroup(CommandGroup):
                 formatter.write_dl((command.name.ljust(width), command.summary) for command in commands)
 
     def _visible_command(self, name: str) -> click.Command | None:
-        if name not in COMMANDS:
-            return None
-        module, _, attribute = COMMANDS[name].target.partition(":")
-        command = getattr(import_module(f"p2pledger.cli.{module}"), attribute)
-        assert isinstance(command, click.Command)
-        return command
+        return _load(COMMANDS[name].target) if name in COMMANDS else None
 
 
 class _FormerGroup(CommandGroup):
@@ -79,6 +97,14 @@ class _FormerGroup(CommandGroup):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands and their current names"):
             formatter.write_dl(self._rows)
+
+
+def _load(target: str) -> click.Command:
+    """Import the command at `module:attribute`, relative to `p2pledger.cli`."""
+    module, _, attribute = target.partition(":")
+    command = getattr(import_module(f"p2pledger.cli.{module}"), attribute)
+    assert isinstance(command, click.Command)
+    return command
 
 
 def _typed_words(ctx: click.Context) -> list[str]:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.common import clock
 from p2pledger.client.plurals import for_people
 
 if TYPE_CHECKING:
@@ -71,6 +72,18 @@ class CommandContext:
         from p2pledger.node.home.home import Home
 
         return Home.load(self.home, os.environ, organisation_keys=self.organisation_keys)
+
+    def now_ms(self) -> int:
+        """Return this machine's time, or --ledger-time if that is later."""
+        return clock.now_ms()
+
+    def say(self, message: str) -> None:
+        """Print a procedure's message to stderr."""
+        say(message)
+
+    def ask_passphrase(self, path: Path) -> str:
+        """Prompt for the passphrase of an encrypted key file."""
+        return ask_passphrase(path)
 
     def show(self, record: Mapping[str, Any]) -> None:
         """Print one row of data to stdout, in the format chosen with --output."""
@@ -209,3 +222,8 @@ def progress_bar(title: str) -> "Iterator[Progress]":
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
         task = bar.add_task(title, total=None)
         yield lambda done, total: bar.update(task, completed=done, total=total)
+
+
+def ask_passphrase(path: Path) -> str:
+    """Prompt for the passphrase of an encrypted key file."""
+    return str(click.prompt(f"Passphrase of {path}", hide_input=True, err=True))

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import (
     ACTOR_KINDS,
@@ -19,7 +20,6 @@ from p2pledger.cli.common.values import (
     LabelValue,
     RecordName,
 )
-from p2pledger.cli.consents.consent_documents import end_of, import_, names
 from p2pledger.cli.consents.consent_options import (
     CAPACITY,
     PID,
@@ -28,11 +28,10 @@ from p2pledger.cli.consents.consent_options import (
     labels_of,
     period_of,
     purpose_of,
+    read_condition,
 )
-from p2pledger.cli.consents.effects import entry_fields, explain
+from p2pledger.cli.consents.display import end_of, entry_fields, with_condition
 from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
-from p2pledger.cli.consents.proxies import deceased, proxy
-from p2pledger.cli.consents.restrictions import block, restore_default, restrict, sign_again
 from p2pledger.cli.consents.signing import (
     Signing,
     confirm,
@@ -43,7 +42,6 @@ from p2pledger.cli.consents.signing import (
     situation_with,
     writer_for,
 )
-from p2pledger.cli.consents.templates import read_condition, templates, with_condition
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH
@@ -56,12 +54,21 @@ if TYPE_CHECKING:
 
 REASONS = ("withdrawn", "error", "expired", "superseded", "other")
 _COLUMNS = ["consent", "who", "what", "purposes", "from", "until", "state", "uses"]
+_SUBCOMMANDS = {
+    "import": "consents.consent_documents:import_",
+    "names": "consents.consent_documents:names",
+    "explain": "consents.effects:explain",
+    "deceased": "consents.proxies:deceased",
+    "proxy": "consents.proxies:proxy",
+    "block": "consents.restrictions:block",
+    "restore-default": "consents.restrictions:restore_default",
+    "restrict": "consents.restrictions:restrict",
+    "sign-again": "consents.restrictions:sign_again",
+    "templates": "consents.templates:templates",
+}
 
 
-@click.group(
-    cls=CommandGroup,
-    commands=[import_, names, restrict, block, restore_default, sign_again, explain, proxy, deceased, templates],
-)
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def consent() -> None:
     """Grant, restrict, revoke and list consents."""
 
@@ -252,7 +259,6 @@ def revoke(connection: Connection, consent_id: bytes, reason: Any, pid: bytes | 
       p2pledger consent revoke $CONSENT --wallet alice.wallet \\
           --at "City Hospital"
     """
-    from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.wallet.consents import revoke_consent
 
     owner, operation = connection.persona(), revoke_consent(consent_id, reason)

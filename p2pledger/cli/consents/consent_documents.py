@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import INDEXING, progress_bar, progress_lines, say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.consents.display import end_of
 from p2pledger.cli.consents.earlier_consents import imported_from
 from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
 from p2pledger.cli.consents.signing import Signing, confirm, fetch_situation, show_preview, signing_options
@@ -19,9 +20,6 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.fhir.pcf import EndedConsent
-    from p2pledger.health.consent.blocks import ReaderBlock
-    from p2pledger.health.consent.contracts import ConsentGrant
-    from p2pledger.health.consent.restrictions import Restrict
     from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent
     from p2pledger.wallet.consents import ConsentCard
 
@@ -109,15 +107,6 @@ def import_(
     )
     if folder is None:
         say("no consent card was written, but readers need one. Use --to FOLDER to write the cards")
-
-
-def end_of(connection: Connection, terms: "ConsentGrant | Restrict | ReaderBlock") -> str:
-    """Format a consent's expiry time. A consent that never expires is described in words, or as `never` in JSON."""
-    from p2pledger.fhir.pcf import FOREVER_MS
-
-    if connection.session.form != "table" or terms.valid_to_ms < FOREVER_MS:
-        return moment(terms.valid_to_ms)
-    return "it is taken back" if connection.wallet_file is None else "you take it back"
 
 
 def _grant_from_document(

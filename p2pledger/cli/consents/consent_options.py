@@ -1,16 +1,20 @@
 """Turn the options that the consent commands share into purposes, readers, labels and periods."""
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.common.options import ROLES
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import ACTOR_KINDS, Hex
+from p2pledger.i18n import Language
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
+    from p2pledger.health.policies.conditions import Condition
     from p2pledger.wallet.consents import RepresentedPatient
     from p2pledger.wallet.keyring import PersonKeys
 
@@ -100,7 +104,6 @@ def purpose_of(text: str) -> Any:
 
 def actor_of(connection: Connection, text: str) -> tuple[Any, bytes]:
     """Parse `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX` into a kind and a handle."""
-    from p2pledger.cli.identities.identity import ROLES
     from p2pledger.health.consent.contracts import role_handle
 
     kind, _, name = text.partition(":")
@@ -117,3 +120,18 @@ def actor_of(connection: Connection, text: str) -> tuple[Any, bytes]:
             raise InvalidInput(
                 f"actor {text!r} does not have the form KIND:NAME, where KIND is one of {', '.join(ACTOR_KINDS)}"
             )
+
+
+def read_condition(connection: Connection, text: str | None, language: Language) -> "Condition | None":
+    """Turn the value of --condition into a condition, and tell the patient what it means."""
+    from p2pledger.client.policies import choose_template
+
+    if text is None:
+        return None
+    name, *parts = text.split(",")
+    settings = {found[1]: int(found[2]) for part in parts if (found := re.fullmatch(r"(\w+)=([0-9]{1,20})", part))}
+    if len(settings) != len(parts):
+        raise InvalidInput("--condition takes a name and each setting once, such as emergency-window,hours=24")
+    chosen = connection.ask(connection.persona().signing, lambda ledger: choose_template(ledger, name, settings))
+    say(language.say("policies.condition", sentence=chosen.sentence(language.code)))
+    return chosen.condition

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 
 _BOTH_HOLD = (
-    "contradicts the new one and stays in force. Gateways and the custodian service uphold the denial, but this chain "
+    "contradicts the new one and stays in force. Gateways and the vault service uphold the denial, but this chain "
     "decides a request with a consent card by that consent alone"
 )
 _STILL_DENIES = (
-    "denies part of the new one, and gateways and the custodian service go on applying it. To lift it, revoke it with "
+    "denies part of the new one, and gateways and the vault service go on applying it. To lift it, revoke it with "
     "'consent revoke'"
 )
 _OPENS_MORE = (

@@ -1,30 +1,27 @@
-"""`p2pledger consent explain`, and the parts of other commands that show who can see what."""
+"""`p2pledger consent explain`: what one reader can see, and why."""
 
-import shlex
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.languages import language_option, show_translated
+from p2pledger.cli.common.languages import language_option
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.consents.display import (
+    effect_row,
+    show_effect_rows,
+)
 from p2pledger.cli.consents.signing import read_card, situation_with, writer_for
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.i18n import Language
 from p2pledger.primitives.errors import Code, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.audit.effect_sentences import EffectWriter
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health.consent.contracts import ActorOpening, Consent
+    from p2pledger.health.consent.contracts import ActorOpening
     from p2pledger.health.consent.patient_consents import PatientConsents
-    from p2pledger.wallet.consent_effects import Effect, Situation
-
-
-_OPEN_DEFAULTS = ("basic-normal", "all-normal")
 
 
 @click.command("explain")
@@ -57,7 +54,9 @@ def explain(
     writer = writer_for(connection, Language(language or "en"), opened)
     nothing = Effect(Audience.of(person), (), Visibility(), Visibility())
     effects, found = effect_for(situation, person) if person.roles else (nothing,), overview(situation)
-    _show(connection, writer, [_row(connection, writer, one) for one in effects], ["who", "why", "what", "because"])
+    show_effect_rows(
+        connection, writer, [effect_row(connection, writer, one) for one in effects], ["who", "why", "what", "because"]
+    )
     if situation.is_limited:
         say(writer.language.say("wallet.effects.limited"))
     if not person.roles:
@@ -92,77 +91,3 @@ def _stored_names(connection: Connection, held: "PatientConsents") -> "list[Acto
         return [*await Cards(tables, lambda: ledger).names(pids), *notes]
 
     return connection.ask(own.account, work)
-
-
-def show_effects(connection: Connection, writer: "EffectWriter", places: "Sequence[tuple[str, Situation]]") -> None:
-    """Print who can see what at each custodian, as data."""
-    from p2pledger.wallet.consent_effects import overview
-
-    rows = [
-        {"at": at, **_row(connection, writer, one)} for at, situation in places for one in overview(situation).effects
-    ]
-    _show(connection, writer, rows, ["at", "who", "why", "what", "because"])
-
-
-def say_overview(writer: "EffectWriter", at: str, situation: "Situation") -> None:
-    """Say who can see what at one custodian, in sentences."""
-    from p2pledger.wallet.consent_effects import overview
-
-    say(f"\n{writer.language.say('wallet.effects.title', house=at)}")
-    for line in writer.overview(overview(situation)):
-        say(line)
-
-
-def say_advice(writer: "EffectWriter", at: str, situation: "Situation") -> None:
-    """Tell the patient what only protocol version 4 enforces, or what the upgrade has left for her to decide."""
-    from p2pledger.health.consent.denials import replaces_default_for_good
-    from p2pledger.wallet.consent_effects import to_sign_again
-
-    held, language, place = situation.held, writer.language, f"--at {shlex.quote(at)}"
-    now_ms = situation.setting.time_ms
-    if situation.withheld:
-        say(language.say("wallet.effects.withheld"))
-    if not held.enforces_restrictions and to_sign_again(replace(held, enforces_restrictions=True), now_ms):
-        say(language.say("wallet.effects.unenforced"))  # The overview holds only if the custodian has these cards.
-    for one in to_sign_again(held, now_ms):
-        command = f"p2pledger consent sign-again CARDS {place}"
-        say(language.say("wallet.effects.signAgain", consent=writer.consents([one]), command=command))
-    replacing = [one.terms.consent_id for one in held.consents if replaces_default_for_good(one, held)]
-    if replacing and held.enforces_restrictions and situation.setting.default_policy in _OPEN_DEFAULTS:
-        command = f"p2pledger consent restore-default {place}"
-        say(language.say("wallet.effects.defaultReplaced", consent=writer.consents(replacing), command=command))
-
-
-def entry_fields(consent: "Consent", held: "PatientConsents") -> dict[str, Any]:
-    """Return what the JSON output says about a consent's part in the rule."""
-    from p2pledger.health.consent.restrictions import PermissionDetail, only_denies
-
-    restriction, detail = held.restriction(consent), held.details.get(consent.terms.consent_id)
-    return {
-        "kind": "restriction" if only_denies(consent) else "permission",
-        "made with": None if restriction is None else restriction.made_with,
-        "sets aside": detail.sets_aside if isinstance(detail, PermissionDetail) else (),
-    }
-
-
-def _row(connection: Connection, writer: "EffectWriter", effect: "Effect") -> dict[str, Any]:
-    """Describe an effect in phrases, and for programs also in codes and ids. JSON is always in English."""
-    if connection.session.form == "table":
-        return writer.row(effect)
-    row: dict[str, Any] = {**replace(writer, language=ENGLISH).row(effect), "purposes": effect.purposes}
-    for kind, seen in (("normal", effect.normal), ("sensitive", effect.sensitive)):
-        row[kind] = {
-            "extent": seen.extent,
-            "through": [one or "default" for one in seen.through],
-            "limited by": seen.limited_by,
-            "conditions": seen.conditions,
-            "otherwise": seen.otherwise,
-        }
-    return row
-
-
-def _show(connection: Connection, writer: "EffectWriter", rows: list[dict[str, Any]], columns: list[str]) -> None:
-    if connection.session.form == "table" and writer.language != ENGLISH:
-        show_translated(connection, writer.language, rows, columns)
-    else:
-        connection.session.show_all(rows, columns)

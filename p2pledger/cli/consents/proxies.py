@@ -6,9 +6,11 @@ from typing import Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.values import Hex, Instant
-from p2pledger.cli.consents.proxy_rules import require_version_four, rules
+from p2pledger.cli.consents.proxy_version import require_version_four
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 
@@ -24,7 +26,7 @@ _TO = click.option("--to", "target", type=FILE, help="Write the draft to this fi
 _EVIDENCE = click.option("--evidence", required=True, type=Hex(32), help="A commitment to the supporting document.")
 
 
-@click.group(cls=CommandGroup, commands=[rules])
+@click.group(cls=CommandGroup, commands=LazyCommands({"rules": "consents.proxy_rules:rules"}))
 def proxy() -> None:
     """Appoint, limit, revoke and show proxies: parents, attorneys and legal guardians."""
 
@@ -205,7 +207,6 @@ def _patient_id(connection: Connection, pid: bytes | None) -> bytes:
 
 def _send(connection: Connection, operations: list[Any], others: tuple[str, ...], target: Path | None) -> None:
     """Write a draft if there are cosigners; otherwise submit the operations."""
-    from p2pledger.cli.governance.tx import make_draft, show_receipt
     from p2pledger.client.ledger import LedgerClient, Receipt
 
     if others:

@@ -7,6 +7,7 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
+from p2pledger.cli.consents.proxy_version import require_version_four
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -78,18 +79,6 @@ def vote_policy(connection: Connection, name: str, effect: str) -> None:
         if error.code is not Code.E_NOT_FOUND:
             raise
         raise InvalidInput(f"no consortium-wide policy named {name} is in force; see 'contract list'") from error
-
-
-async def require_version_four(ledger: "LedgerClient") -> None:
-    """Raise InvalidInput unless the chain can limit proxies."""
-    from p2pledger.client.fresh import has_operation
-    from p2pledger.health.consent.proxy_limits import ProxyLimit
-
-    if not await has_operation(ledger, ProxyLimit):
-        raise InvalidInput(
-            "limiting proxies needs protocol version 4, and this chain has an earlier one. Its members can upgrade it "
-            "with 'p2pledger chain upgrade propose'"
-        )
 
 
 def _vote(connection: Connection, rule: "ProxyRule") -> None:

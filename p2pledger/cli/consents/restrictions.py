@@ -11,7 +11,6 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import ACTOR_KINDS, CompartmentValue, DurationValue, Instant, LabelValue, RecordName
-from p2pledger.cli.consents.consent_documents import end_of
 from p2pledger.cli.consents.consent_options import (
     CAPACITY,
     PID,
@@ -20,9 +19,10 @@ from p2pledger.cli.consents.consent_options import (
     labels_of,
     period_of,
     purpose_of,
+    read_condition,
 )
+from p2pledger.cli.consents.display import end_of
 from p2pledger.cli.consents.signing import Signing, preview_and_submit, read_card, signing_options, situation_with
-from p2pledger.cli.consents.templates import read_condition
 from p2pledger.client.time_display import moment
 from p2pledger.health.consent.purposes import objected_to
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
@@ -220,7 +220,7 @@ def _as_block(connection: Connection, wanted: "Restrict", now_ms: int) -> "Reade
     raise Rejected(
         Code.E_UNENFORCEABLE,
         f"this restriction {_UPGRADE}. Until then, 'consent block' shuts a reader out altogether, and gateways and "
-        "custodian services apply the denials of a FHIR Consent ('consent import')",
+        "vault services apply the denials of a FHIR Consent ('consent import')",
     )
 
 

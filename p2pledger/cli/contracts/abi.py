@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.contracts.deployment import translate_file
+from p2pledger.cli.contracts.source_files import translate_file
 
 if TYPE_CHECKING:
     from p2pledger.contracts.program import Program

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import CursorValue
-from p2pledger.cli.contracts import abi, deployment, readers
+from p2pledger.cli.contracts.source_files import read_source
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
@@ -22,9 +22,20 @@ _CALL_ADVICE = {
     Code.E_STATE: "the contract has just been upgraded or retired; see 'contract show' before you call it again",
     Code.E_QUOTA: "if the contract's rows are full, the members can raise its quota with 'contract upgrade --mib'",
 }
+_SUBCOMMANDS = {
+    "abi": "contracts.abi:abi",
+    "readers": "contracts.readers:readers",
+    "check": "contracts.deployment:check",
+    "propose": "contracts.deployment:propose",
+    "review": "contracts.deployment:review",
+    "agree": "contracts.deployment:agree",
+    "upgrade": "contracts.deployment:upgrade",
+    "close": "contracts.deployment:close",
+    "retire": "contracts.deployment:retire",
+}
 
 
-@click.group(cls=CommandGroup, commands=(*deployment.COMMANDS, readers.readers, abi.abi))
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def contract() -> None:
     """Deploy and use the consortium's own contracts and policies."""
 
@@ -81,7 +92,7 @@ def call(connection: Connection, name: str, action: str, pairs: tuple[str, ...],
     from p2pledger.health.deployed.calls import ContractEmitted
     from p2pledger.wallet.consents import events_of
 
-    source = None if file is None else deployment.read_source(file)
+    source = None if file is None else read_source(file)
 
     async def work(ledger: "LedgerClient") -> dict[str, Any]:
         opened, decoder = await open_contract(ledger, name, source), EventDecoder(ledger)

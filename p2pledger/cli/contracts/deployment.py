@@ -9,12 +9,12 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.contracts.source_files import read_source, translate_file
 from p2pledger.cli.governance.vote_warnings import warn_of_deployment
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.contracts.faults import Source
     from p2pledger.health.deployed.catalogue import Deployment, Outage, Use
     from p2pledger.health.deployed.changes import Change
 
@@ -176,8 +176,9 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
     """
     from difflib import unified_diff
 
-    from p2pledger.cli.contracts.display import describe_change, show_source, terms
+    from p2pledger.cli.contracts.display import show_source, terms
     from p2pledger.client.contracts import fetch_deployment, fetch_encoded_program, fetch_proposal
+    from p2pledger.client.proposal_rows import describe_contract_change
     from p2pledger.contracts.printer import to_source
     from p2pledger.health.deployed.changes import Deploy, Retire
 
@@ -188,7 +189,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
         operation, source = proposal.operation, ""
         before = await fetch_deployment(ledger, operation.name)
         proposer, _ = (await ledger.organisations())[proposal.proposer]
-        facts = {"proposal": number, "change": describe_change(operation), "by": proposer}
+        facts = {"proposal": number, "change": describe_contract_change(operation), "by": proposer}
         if before is not None:
             facts["deployed now"] = f"{before.use}, version {before.version}"
         if isinstance(operation.change, Retire):
@@ -266,33 +267,6 @@ async def _takes_literally(ledger: "LedgerClient", program: bytes) -> bool:
     return bool(implied_purposes(decode_tree(program))) and not await has_operation(ledger, Restrict)
 
 
-def read_source(file: Path) -> "Source":
-    """Read an author's file. Raise InvalidInput."""
-    from p2pledger.contracts.faults import Source
-    from p2pledger.contracts.parser import SOURCE_LENGTH_MAX
-    from p2pledger.primitives.text import text_of
-
-    try:
-        with file.open("rb") as source:
-            data = source.read(SOURCE_LENGTH_MAX + 1)
-    except OSError as error:
-        raise InvalidInput(f"cannot read {file}: {error.strerror}") from error
-    if len(data) > SOURCE_LENGTH_MAX:
-        raise InvalidInput(f"{file} is larger than the limit of {SOURCE_LENGTH_MAX:,} bytes")
-    return Source(text_of(data, str(file), SOURCE_LENGTH_MAX), str(file))
-
-
-def translate_file(file: Path) -> bytes:
-    """Return the encoded program in a source file. Raise InvalidInput, with the line, if it must not be deployed."""
-    from p2pledger.cli.contracts.words import check_words
-    from p2pledger.contracts.parser import translate
-
-    source = read_source(file)
-    program = translate(*source)
-    check_words(program, *source)
-    return program
-
-
 def _require_language(connection: Connection, program: bytes, file: Path) -> None:
     """Raise InvalidInput, with the line that needs it, if the chain lacks the program's language version."""
     from p2pledger.client.contracts import newest_language
@@ -357,6 +331,3 @@ def _is_adopted(receipt: "Receipt") -> bool:
     from p2pledger.wallet.consents import events_of
 
     return any(isinstance(event, ContractChanged) for event in events_of(receipt.executed))
-
-
-COMMANDS = (check, propose, review, agree, upgrade, close, retire)

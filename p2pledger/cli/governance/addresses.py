@@ -6,12 +6,10 @@ import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
-from p2pledger.primitives.errors import Code, InvalidInput, Refused
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.chain.addresses import Addresses
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.node.home.home import Home
 
 _SERVICES = ("p2p", "client", "observers", "vault", "gateway")
 
@@ -40,9 +38,10 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
           --gateway fhir.city.example:443
     """
     from p2pledger.chain.addresses import Addresses, Endpoint
+    from p2pledger.hospital.addresses import listening_addresses, publish_addresses
 
     home = connection.home()
-    texts = {} if host is None else listening_addresses(home, host)
+    texts = {} if host is None else listening_addresses(home, host, say)
     texts |= {service: text for service, text in given.items() if text is not None}
     if withdraw and (host or texts):
         raise InvalidInput("--withdraw removes all addresses, so it cannot be combined with any")
@@ -53,26 +52,8 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
         )
     addresses = Addresses(**{service: Endpoint.parse(text) for service, text in texts.items()})
 
-    connection.ask(connection.organisation().account, lambda ledger: publish_addresses(ledger, home, addresses))
+    connection.ask(connection.organisation().account, lambda ledger: publish_addresses(ledger, home, addresses, say))
     connection.session.show(_row(home.card.name, addresses))
-
-
-async def publish_addresses(ledger: "LedgerClient", home: "Home", addresses: "Addresses") -> None:
-    """Replace the member's addresses on the chain. Raises InvalidInput, or what a submission does."""
-    from p2pledger.client.fresh import has_operation
-    from p2pledger.execution.addresses import AddressesPublish
-
-    if not await has_operation(ledger, AddressesPublish):
-        raise InvalidInput(
-            "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, "
-            "give your addresses to the other members, who list them in their settings"
-        )
-    try:
-        await ledger.submit(AddressesPublish(home.node, addresses), cosigners=[home.keys.node])
-    except Refused as refusal:
-        if refusal.code is Code.E_NOT_OWNER:
-            say("run this in the home of your current validator; after 'member replace', wait for the change")
-        raise
 
 
 @click.command("addresses")
@@ -96,32 +77,3 @@ def list_addresses(connection: Connection) -> None:
 
 def _row(name: str, addresses: "Addresses") -> dict[str, Any]:
     return {"member": name, **{service: str(getattr(addresses, service) or "") for service in _SERVICES}}
-
-
-def listening_addresses(home: "Home", host: str) -> dict[str, str]:
-    """Return the addresses at `host` of the services that can be reached there, by service."""
-    from p2pledger.chain.addresses import Endpoint
-    from p2pledger.custodian.address_checks import bound_port
-    from p2pledger.node.config import Address
-
-    config, host = home.config, host.strip("[]")
-    is_local = Endpoint.parse(str(Address(host, 1))).is_loopback
-    is_observer = bool(config.observers.sources) and not config.signer.at
-    settings = {
-        "p2p": ("", "") if is_observer else (config.p2p.listen, config.p2p.advertise),
-        "client": (config.client.listen, config.client.advertise),
-        "observers": (config.observers.listen, config.observers.advertise),
-        "vault": (config.vault.listen, ""),
-    }
-    found: dict[str, str] = {}
-    for service, (listen, advertise) in settings.items():
-        if advertise:
-            found[service] = advertise
-        elif listen:
-            address = Address.parse(listen)
-            port = address.port or bound_port(home, service)
-            if port and (is_local or not address.is_loopback):
-                found[service] = str(Address(host, port))
-            else:
-                say(f"{service} is not published, because other machines cannot reach {service}.listen = {listen!r}")
-    return found

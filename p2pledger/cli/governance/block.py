@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext
+from p2pledger.cli.common.receipts import patients_in, receipt_row
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -30,7 +31,6 @@ def get(connection: Connection, height: int) -> None:
 
     Use height 0 for the newest block.
     """
-    from p2pledger.cli.governance.tx import patients_in, receipt_row
 
     async def work(ledger: "LedgerClient") -> "BlockReply":
         return await ledger.block(height)

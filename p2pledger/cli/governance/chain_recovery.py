@@ -12,6 +12,7 @@ from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.key_values import parse_pairs
 
 if TYPE_CHECKING:
     from p2pledger.chain.continuation import Continuation, NextGenesis
@@ -144,7 +145,6 @@ def assemble(
     earlier attempt. Run this in the home of a member that closed with the highest block.
     """
     from p2pledger.cli.common.clock import machine_ms
-    from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.node.chain_recovery.new_chain import prepare, unreadable_records_in
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
@@ -282,7 +282,7 @@ def _certified_in(path: Path, continued: "Continuation") -> "tuple[Certificate, 
 def read_next(path: Path) -> "NextGenesis":
     """Read the signed or unsigned genesis of a recovered chain. Raise InvalidInput for any other file."""
     from p2pledger.chain.continuation import NextGenesis
-    from p2pledger.cli.governance.genesis import read_any
+    from p2pledger.cli.governance.genesis_options import read_any
 
     made, _ = read_any(path)
     if not isinstance(made, NextGenesis):

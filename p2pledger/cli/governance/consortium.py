@@ -5,9 +5,10 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.governance.genesis_options import RULES, parse_pairs
+from p2pledger.cli.governance.genesis_options import RULES
 from p2pledger.node.genesis.profiles import BY_NAME, PROFILES, ProfileName
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.key_values import parse_pairs
 
 
 @click.command("create-local")

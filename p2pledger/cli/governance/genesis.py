@@ -4,7 +4,6 @@ The genesis is passed around in its canonical binary encoding, because that is w
 it.
 """
 
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,25 +11,22 @@ import click
 
 from p2pledger.chain.genesis import (
     EXTENDED_RULES_FIRST,
-    GENESIS_BYTES_MAX,
-    ApplicationGenesis,
     Genesis,
-    SignedGenesis,
     parse_genesis,
 )
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.governance.consortium import create_local
-from p2pledger.cli.governance.genesis_options import RULES, parse_pairs
+from p2pledger.cli.governance.genesis_options import RULES, read_any, read_genesis_bytes
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.key_values import parse_pairs
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 
 
-@click.group(cls=CommandGroup, commands=[create_local])
+@click.group(cls=CommandGroup, commands=LazyCommands({"create-local": "governance.consortium:create_local"}))
 def genesis() -> None:
     """Found a consortium: assemble, sign and install its genesis.
 
@@ -195,7 +191,7 @@ def install(session: CommandContext, file: Path) -> None:
     if not is_signed:
         raise InvalidInput(f"{file} is not signed. Add the members' signatures with 'genesis combine'")
     _check_is_first(made, "install")
-    founding = install_genesis(session.home, parse_genesis(_read(file)))
+    founding = install_genesis(session.home, parse_genesis(read_genesis_bytes(file)))
     session.show(_summary(session, made))
     say(
         f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or be Byzantine"
@@ -204,32 +200,11 @@ def install(session: CommandContext, file: Path) -> None:
         say(f"next: set node.application in config.toml to the code of {founding.application!r}")
 
 
-def _read(path: Path) -> bytes:
-    from p2pledger.node.home.home import read_bounded
-
-    try:
-        return read_bounded(path, GENESIS_BYTES_MAX)
-    except FileNotFoundError as error:
-        raise InvalidInput(f"{path} does not exist") from error
-
-
 def _read_unsigned(path: Path) -> Genesis:
     made, is_signed = read_any(path)
     if is_signed:
         raise InvalidInput(f"{path} is already signed by all members")
     return made
-
-
-def read_any(path: Path) -> tuple[Genesis, bool]:
-    """Return the genesis in a file and whether it is signed. Raise InvalidInput if the file is not a genesis."""
-    from p2pledger.chain.continuation import NextApplicationGenesis, NextGenesis
-
-    data = _read(path)
-    for shape in (Genesis, NextGenesis, ApplicationGenesis, NextApplicationGenesis):
-        with suppress(InvalidInput):
-            return decode(shape, data, GENESIS_BYTES_MAX), False
-    signed: SignedGenesis = parse_genesis(data)
-    return signed.genesis, True
 
 
 def is_first(made: Genesis) -> bool:

@@ -1,8 +1,13 @@
-"""Options shared by the commands that create a genesis."""
+"""Options and files shared by the commands that create a genesis."""
+
+from contextlib import suppress
+from pathlib import Path
 
 import click
 
 from p2pledger.chain.block import FINAL_VERSION, PROTOCOL_VERSION
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, ApplicationGenesis, Genesis, SignedGenesis, parse_genesis
+from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
 
 RULES = click.option(
@@ -15,12 +20,23 @@ RULES = click.option(
 )
 
 
-def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:
-    """Parse KEY=VALUE arguments. Raise InvalidInput for a malformed or repeated one."""
-    pairs: dict[str, str] = {}
-    for text in given:
-        key, separator, value = text.partition("=")
-        if not separator or key in pairs:
-            raise InvalidInput(f"{text!r} is not KEY=VALUE, or its key is given more than once")
-        pairs[key] = value
-    return pairs
+def read_genesis_bytes(path: Path) -> bytes:
+    """Read a genesis file. Raise InvalidInput if it does not exist."""
+    from p2pledger.node.home.home import read_bounded
+
+    try:
+        return read_bounded(path, GENESIS_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error
+
+
+def read_any(path: Path) -> tuple[Genesis, bool]:
+    """Return the genesis in a file and whether it is signed. Raise InvalidInput if the file is not a genesis."""
+    from p2pledger.chain.continuation import NextApplicationGenesis, NextGenesis
+
+    data = read_genesis_bytes(path)
+    for shape in (Genesis, NextGenesis, ApplicationGenesis, NextApplicationGenesis):
+        with suppress(InvalidInput):
+            return decode(shape, data, GENESIS_BYTES_MAX), False
+    signed: SignedGenesis = parse_genesis(data)
+    return signed.genesis, True

@@ -6,15 +6,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.own_node import GIVE_UP_LINES, require_other_copies
 from p2pledger.cli.common.values import DurationValue, Hex
-from p2pledger.cli.governance.addresses import list_addresses, publish
-from p2pledger.cli.governance.proposals import fetch_membership, propose
-from p2pledger.cli.node.handover import hand_over, take_over
-from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
-from p2pledger.cli.node.member_backup import backup, drill, losses, restore
-from p2pledger.cli.node.member_setup import setup
+from p2pledger.cli.governance.proposing import fetch_membership, propose
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -50,11 +47,20 @@ _VALID_FOR = click.option(
     help="How long the draft stays valid; less than 24h.",
 )
 _TO = click.option("--to", "target", type=FILE, help="Write a draft to this file. [default with --with: stdout]")
+_SUBCOMMANDS = {
+    "addresses": "governance.addresses:list_addresses",
+    "publish": "governance.addresses:publish",
+    "hand-over": "node.handover:hand_over",
+    "take-over": "node.handover:take_over",
+    "backup": "node.member_backup:backup",
+    "drill": "node.member_backup:drill",
+    "losses": "node.member_backup:losses",
+    "restore": "node.member_backup:restore",
+    "setup": "node.member_setup:setup",
+}
 
 
-@click.group(
-    cls=CommandGroup, commands=[setup, backup, drill, restore, losses, hand_over, take_over, publish, list_addresses]
-)
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def member() -> None:
     """List, admit, remove and suspend members; back up and restore your own.
 
@@ -303,7 +309,6 @@ def _propose_or_draft(
 ) -> None:
     """Propose an operation or, if the options ask for one, write a draft of it for the others to cosign."""
     from p2pledger.cli.governance.organisation_proposals import propose_action
-    from p2pledger.cli.governance.tx import make_draft
 
     if not others and target is None:
         propose_action(connection, operation)

@@ -1,20 +1,14 @@
-"""Make and describe the proposals that register, suspend, resume or rekey an organisation."""
-
-from typing import Any
+"""Make the proposals that register, suspend, resume or rekey an organisation."""
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import say
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.client.members import Membership
-from p2pledger.client.time_display import moment
 from p2pledger.execution.governance import Voted
-from p2pledger.health.identity.directory import OrganisationRegister
 from p2pledger.health.identity.membership import OrganisationRekey, OrganisationResume, OrganisationSuspend
 from p2pledger.health.identity.organisation_proposals import (
     OPEN_PER_MEMBER_MAX,
     Action,
-    OrganisationProposal,
     OrganisationProposalAdopted,
     OrganisationPropose,
 )
@@ -57,29 +51,3 @@ def propose_action(connection: Connection, action: Action) -> None:
     connection.session.show({"proposal": number, "adopted": is_adopted})
     if not is_adopted:
         say(f"next: the other members vote with 'proposal agree {number}'. It takes effect as soon as a majority has")
-
-
-def proposal_row(found: Membership, proposal: OrganisationProposal, time_ms: int) -> dict[str, Any]:
-    """Return a proposal's row in 'proposal list'."""
-    voters = ", ".join(sorted(found.name(voter) for voter, _ in proposal.votes))
-    return {
-        "number": proposal.number,
-        "change": _describe(found, proposal.action),
-        "by": found.name(proposal.proposer),
-        "waits for": f"a majority; in favour so far: {voters}",
-        "open until": "its time is over" if time_ms > proposal.until_ms else moment(proposal.until_ms),
-    }
-
-
-def _describe(found: Membership, action: Action) -> str:
-    """Describe an action. New keys are shown in full, because the voters must compare them with their owner's."""
-    name = found.name(action.organisation)
-    match action:
-        case OrganisationSuspend():
-            return f"suspend {name}"
-        case OrganisationResume():
-            return f"resume {name}"
-        case OrganisationRekey():
-            return f"rekey {name}: account {action.account.hex()}, box {action.box.hex()}"
-        case OrganisationRegister():
-            return f"register {action.name} ({action.kind}): account {action.account.hex()}, box {action.box.hex()}"

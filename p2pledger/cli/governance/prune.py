@@ -5,8 +5,9 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.own_node import GIVE_UP_LINES, require_other_copies
 from p2pledger.cli.common.values import DurationValue, Hex
-from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
 
 
 @click.command()
@@ -52,7 +53,6 @@ def prune(
     will download the state from its peers instead. Nor can they bring back lost log lines, so the command refuses
     while a validator lacks any.
     """
-    from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.pruning import Prune
     from p2pledger.primitives.ids import Height
 

@@ -7,7 +7,7 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.governance.proposals import fetch_membership, propose
+from p2pledger.cli.governance.proposing import fetch_membership, propose
 from p2pledger.cli.governance.vote_warnings import DEEPER_TREE_WARNING
 from p2pledger.primitives.errors import InvalidInput
 

@@ -11,22 +11,24 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.drafts import draft_nonce_offsets, make_draft
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue
-from p2pledger.cli.governance.proposals import fetch_membership, open_proposals, propose
+from p2pledger.cli.governance.proposing import fetch_membership, propose
+from p2pledger.cli.governance.upgrade_signing import (
+    next_rules,
+    require_next_version,
+    require_promise,
+)
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.client.drafts import Draft
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.engine.diagnosis import ValidatorHealth
     from p2pledger.network.status_api import StatusReply
-    from p2pledger.node.home.home import Home
-    from p2pledger.primitives.crypto import SigningKey
 
 NOTHING_NEWER = "this program has no newer protocol version for the chain to adopt"
-ONLY_FROM_FIRST = "this is only for leaving protocol version 1; see 'p2pledger chain upgrade status'"
 
 
 @click.group(cls=CommandGroup)
@@ -86,6 +88,7 @@ def _next_step(connection: Connection) -> str:
     """Say what an upgrade by proposal waits for. Only a member can see the proposals."""
     from p2pledger.chain.block import PROTOCOL_VERSION
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.client.proposal_rows import open_proposals
     from p2pledger.execution.proposals import RulesChange
 
     async def work(ledger: "LedgerClient") -> int:
@@ -119,7 +122,7 @@ def promise(connection: Connection, yes: bool) -> None:
     from p2pledger.node.home.home import Home
     from p2pledger.node.home.stores import promise as promise_in
 
-    number = _require_next_version(connection)
+    number = require_next_version(connection)
     home = Home.load(connection.session.home, os.environ)
     if not yes:
         click.confirm("Release 0.1.0 will never be able to run this node again. Continue?", abort=True, err=True)
@@ -144,13 +147,12 @@ def adopt(connection: Connection, valid_ms: int, target: Path | None) -> None:
     A majority of the members and a quorum of the nodes must sign. 'tx sign' signs for both a member and its node. With
     more than 13 members this takes several drafts, and all of them must be submitted.
     """
-    from p2pledger.cli.governance.tx import draft_nonce_offsets, make_draft
     from p2pledger.client.upgrade import readiness, signers
     from p2pledger.health.upgrade import marker
     from p2pledger.primitives.limits import PRUNE_DISTANCE_HEIGHTS
 
-    number, home = _require_next_version(connection), connection.home()
-    _require_promise(home)  # Check our own home rather than trusting the node's reply.
+    number, home = require_next_version(connection), connection.home()
+    require_promise(home)  # Check our own home rather than trusting the node's reply.
     found, seen = fetch_validator_status(connection)
     if found.epoch:
         raise InvalidInput(f"the chain has already adopted protocol version {number}")
@@ -182,52 +184,6 @@ def propose_upgrade(connection: Connection) -> None:
     from p2pledger.execution.proposals import RulesChange
 
     propose(connection, lambda found: RulesChange(found.present.rules + 1))
-
-
-def _require_next_version(connection: Connection) -> int:
-    """Return the next protocol version. Raise Unavailable if there is none."""
-    number = next_rules(connection)
-    if number is None:
-        raise Unavailable(ONLY_FROM_FIRST)
-    return number
-
-
-def keys_for(connection: Connection, draft: "Draft") -> "list[SigningKey]":
-    """Return the keys with which this wallet or home signs a draft. Raise ConfigError if its node is not ready."""
-    from p2pledger.primitives.ids import AccountKey
-
-    account = connection.signer_of(draft.signers)
-    home = None if connection.wallet_file is not None else connection.home()
-    if home is None or AccountKey(home.node) not in draft.signers:
-        return [account]
-    _check_node_may_sign(connection, draft)
-    return [*([account] if account.public in draft.signers else []), home.keys.node]
-
-
-def _check_node_may_sign(connection: Connection, draft: "Draft") -> None:
-    """Check that the node may sign. Its signature promises that release 0.1.0 will never vote for it again (A2)."""
-    from p2pledger.health.upgrade import marker
-
-    if draft.operations != (marker(draft.body.chain, _require_next_version(connection)),):
-        raise InvalidInput(
-            "this draft asks for the node's signature, but a node signs only the adoption of a protocol version"
-        )
-    _require_promise(connection.home())
-
-
-def _require_promise(home: "Home") -> None:
-    from p2pledger.node.home.stores import has_promised
-
-    if not has_promised(home):
-        raise ConfigError("this node is not ready: stop it, run 'p2pledger chain upgrade promise', and start it")
-
-
-def next_rules(connection: Connection) -> int | None:
-    """Return 2 if the chain was founded with protocol version 1, and None otherwise."""
-    from p2pledger.chain.block import PROTOCOL_VERSION
-
-    founded = connection.founding().genesis.version
-    return founded + 1 if founded == 1 < PROTOCOL_VERSION else None
 
 
 def fetch_validator_status(connection: Connection) -> "tuple[StatusReply, tuple[ValidatorHealth, ...]]":

@@ -5,19 +5,24 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, tables_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, cards_in, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue, Hex, Instant
+from p2pledger.cli.identities.guardianship import (
+    describe_guardianship,
+    guarded_places,
+    place_row,
+    read_file,
+    submit_anonymously,
+    write_file,
+)
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import Receipt
-    from p2pledger.custodian.guardian_copies import GuardianCopies
-    from p2pledger.primitives.codec import Record
     from p2pledger.wallet.guardians import GuardianAppointment, GuardianApproval, GuardianCard
     from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 
@@ -296,92 +301,6 @@ def status(connection: Connection, card: Path | None) -> None:
 
 
 # Shared with `p2pledger wallet recovery` and `p2pledger erase`
-
-
-def cards_in(connection: Connection) -> "GuardianCopies":
-    """Open the custodian's store of spare guardian cards."""
-    from p2pledger.custodian.guardian_copies import GuardianCopies
-
-    return GuardianCopies(tables_of(connection), connection.home().layout.guardian_cards)
-
-
-def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, GuardianStatus]]":
-    """Return (organisation, patient id, status) wherever the wallet's owner has guardians or is recovering a wallet.
-
-    If --at is given, look only at that organisation.
-    """
-    from p2pledger.wallet.recoveries import guardian_statuses
-
-    held, places = connection.wallet(), connection.places()
-
-    async def work(open_as: "OpenAs") -> "list[tuple[bytes, bytes, GuardianStatus]]":
-        return [one async for one in guardian_statuses(open_as, held, await places(open_as, held))]
-
-    return connection.ask_as_many(work)
-
-
-def describe_guardianship(found: "GuardianStatus", now_ms: int) -> dict[str, Any]:
-    """Describe a patient's guardians, pending recovery and freeze as table cells."""
-    from p2pledger.primitives.ids import Height
-
-    held = found.guardianship
-    is_frozen, now = held.frozen_at(now_ms), held.at(now_ms, Height(0))
-    recovery = found.recovery
-    said = "none waits"
-    if recovery is not None:
-        how = "it cannot be vetoed" if recovery.is_beyond_veto else "the current key can veto"
-        waits = f"it can be finalised from {moment(recovery.due_ms)} on; {how}"
-        said = waits if recovery.progress == "pending" else recovery.progress
-    return {
-        "needed": f"{now.terms.threshold} of {len(now.terms.guardians)}",
-        "delay": f"{now.terms.delay_ms / 3_600_000:g} h",
-        "change": "none" if now.proposed is None else f"others from {moment(now.proposed.from_ms)} on",
-        "recovery": said,
-        "vetoes": now.vetoes,
-        "frozen": f"until {moment(held.frozen_ms)}" if is_frozen else "no",
-    }
-
-
-def write_file(path: Path, text: str) -> None:
-    """Write a new private file. Raise InvalidInput if it already exists."""
-    from p2pledger.node.home.home import write_new
-
-    write_new(path, text.encode(), 0o600)
-
-
-def read_file(kind: Any, path: Path, connection: Connection) -> Any:
-    """Read a file of the given kind, and check that it is for this chain. Raise InvalidInput or ConfigError."""
-    from p2pledger.node.home.home import read_text
-    from p2pledger.wallet.guardians import load
-
-    text = read_text(path)
-    try:
-        return load(kind, text, connection.founding().chain)
-    except InvalidInput as error:
-        raise InvalidInput(f"{path}: {error}") from error
-
-
-def submit_anonymously(connection: Connection, *operations: "Record") -> "list[Receipt]":
-    """Submit each operation with a throwaway key. The guardians' signatures inside the operation authorise it."""
-    import secrets
-
-    from p2pledger.primitives.crypto import SigningKey
-
-    async def work(open_as: "OpenAs") -> "list[Receipt]":
-        receipts = []
-        for operation in operations:
-            async with open_as(SigningKey(secrets.token_bytes(32))) as ledger:
-                receipts.append(await ledger.submit(operation))
-        return receipts
-
-    return connection.ask_as_many(work)
-
-
-def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[str, Any]:
-    """Return the table columns that identify a patient at an organisation."""
-    from p2pledger.audit import words
-
-    return {"organisation": words.organisation(organisation, connection.members()), "pid": pid}
 
 
 def _send_freeze(connection: Connection, card: "GuardianCard", files: "list[GuardianApproval]") -> list[dict[str, Any]]:

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.drafts import current_account, write_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
+from p2pledger.cli.common.options import ROLES
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.values import DurationValue, Hex
-from p2pledger.cli.identities.patient_identifiers import import_identifiers
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 
@@ -25,12 +27,13 @@ if TYPE_CHECKING:
     from p2pledger.wallet.keyring import PersonKeys
 
 KINDS = ("patient", "practitioner", "researcher", "auditor", "device", "service")
-ROLES = ("physician", "nurse", "pharmacist", "paramedic", "therapist", "clerk", "claims", "researcher", "auditor")
 _FIRST = 1
 """The nonce of a registration or key replacement, which is always the first transaction of its key."""
 
 
-@click.group(cls=CommandGroup, commands=[import_identifiers])
+@click.group(
+    cls=CommandGroup, commands=LazyCommands({"import-identifiers": "identities.patient_identifiers:import_identifiers"})
+)
 def identity() -> None:
     """Register people and manage their roles."""
 
@@ -73,7 +76,6 @@ def register(
           --organisation "City Hospital" --to register.draft
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import AccountKey, Millis, Nonce
     from p2pledger.wallet.consents import register_identity
@@ -341,7 +343,6 @@ def rekey(
     Your employer and the witness sign the draft with 'tx sign'. The new wallet remembers your existing id.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.health.identity.stolen_keys import IdentityRekey
     from p2pledger.primitives.ids import Millis, Nonce
@@ -387,7 +388,6 @@ def _token(path: Path) -> str:
 
 
 def _submit(connection: Connection, operation: "Record") -> None:
-    from p2pledger.cli.governance.tx import show_receipt
 
     async def work(ledger: "LedgerClient") -> "Receipt":
         return await ledger.submit(operation)

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.drafts import current_account, write_draft
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue
-from p2pledger.cli.identities.guardian import (
+from p2pledger.cli.identities.guardianship import (
     describe_guardianship,
     guarded_places,
     place_row,
@@ -242,7 +243,6 @@ def _draft_beyond_veto(
     connection: Connection, asked: "RecoveryRequest", operations: "list[RecoveryStart]", target: Path | None
 ) -> None:
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import Millis, Nonce
 

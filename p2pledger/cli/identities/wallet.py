@@ -8,28 +8,31 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.identities.guardian import guardian
-from p2pledger.cli.identities.recovery import recovery
-from p2pledger.cli.identities.wallet_claim import claim, desk_recovery, separate
-from p2pledger.cli.identities.wallet_follow import follow
-from p2pledger.cli.identities.wallet_views import consents, log, revoke, who
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.primitives.json_text import read_json
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
     from p2pledger.wallet.keyring import Wallet
 
-PATIENT_CARD = "p2pledger/patient-card/1"
 _KNOWN = ["organisation", "kind", "id", "account"]
+_SUBCOMMANDS = {
+    "guardian": "identities.guardian:guardian",
+    "recovery": "identities.recovery:recovery",
+    "claim": "identities.wallet_claim:claim",
+    "desk-recovery": "identities.wallet_claim:desk_recovery",
+    "separate": "identities.wallet_claim:separate",
+    "follow": "identities.wallet_follow:follow",
+    "consents": "identities.wallet_views:consents",
+    "log": "identities.wallet_views:log",
+    "revoke": "identities.wallet_views:revoke",
+    "who": "identities.wallet_views:who",
+}
 
 
-@click.group(
-    cls=CommandGroup, commands=[claim, who, consents, log, revoke, separate, follow, guardian, recovery, desk_recovery]
-)
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def wallet() -> None:
     """Create, use, back up and recover a person's wallet.
 
@@ -67,7 +70,7 @@ def phrase(session: CommandContext, file: Path) -> None:
 
     Write them on paper. Anyone who reads them controls the wallet.
     """
-    from p2pledger.cli.common.connection import ask_passphrase
+    from p2pledger.cli.common.output import ask_passphrase
     from p2pledger.wallet.keyring import Wallet
 
     held = Wallet.load(file, ask_passphrase)
@@ -193,6 +196,8 @@ def show(connection: Connection) -> None:
 @with_connection
 def card(connection: Connection, organisation: str | None) -> None:
     """Print the patient card to give to a custodian, with your id and public keys."""
+    from p2pledger.wallet.patient_cards import PATIENT_CARD
+
     persona = replace(connection, at=organisation or connection.at).persona()
     document = {
         "format": PATIENT_CARD,
@@ -202,23 +207,6 @@ def card(connection: Connection, organisation: str | None) -> None:
         "box": persona.box.public.hex(),
     }
     click.echo(json.dumps(document, indent=1))
-
-
-def read_patient_card(path: Path) -> tuple[bytes, bytes]:
-    """Return the patient id and box key on a patient card from `wallet card`. Raise ConfigError if it is malformed."""
-    from p2pledger.node.home.home import read_text
-
-    text = read_text(path)
-    try:
-        parts = read_json(text, "JSON")
-        if parts["format"] != PATIENT_CARD:
-            raise ConfigError(f"{path} has format {parts['format']!r}, but this version reads only {PATIENT_CARD!r}")
-        pid, box = bytes.fromhex(parts["pid"]), bytes.fromhex(parts["box"])
-    except (InvalidInput, ValueError, KeyError, TypeError) as error:
-        raise ConfigError(f"{path} is not a patient card: {error}") from error
-    if (len(pid), len(box)) != (16, 32):
-        raise ConfigError(f"{path} has a pid of {len(pid)} bytes and a box key of {len(box)} bytes; expected 16 and 32")
-    return pid, box
 
 
 def known_rows(connection: Connection, found: "list[RegisteredIdentity]") -> list[dict[str, Any]]:

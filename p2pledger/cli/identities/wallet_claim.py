@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.values import Hex
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
@@ -56,7 +57,6 @@ def desk_recovery(connection: Connection, choice: str) -> None:
       p2pledger wallet desk-recovery forbid --wallet alice.wallet \\
           --at "City Hospital"
     """
-    from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.client.patients import require_enrolment
     from p2pledger.health.enrolment.desk_recovery import DeskRecoverySet
 
@@ -81,7 +81,6 @@ def separate(connection: Connection, other: bytes) -> None:
     Example:
       p2pledger wallet separate $PID --wallet alice.wallet --at "City Hospital"
     """
-    from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.client.patients import require_enrolment
     from p2pledger.health.enrolment.merges import PatientSeparate
 

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import click
 
-from p2pledger.cli.common.connection import FILE, NODE_FORM, Connection, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sdk.connector import NODE_FORM
 
 
 @click.command("follow")

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from p2pledger.cli.access_log.gaps import LOST, gap_sentence, gap_time_ms, require_whole
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
+from p2pledger.cli.common.log_gaps import LOST, gap_sentence, gap_time_ms, require_whole
 from p2pledger.cli.common.output import say
-from p2pledger.cli.consents.effects import entry_fields, say_advice, say_overview, show_effects
+from p2pledger.cli.common.receipts import show_receipt
+from p2pledger.cli.consents.display import entry_fields, say_advice, say_overview, show_effects, with_condition
 from p2pledger.cli.consents.signing import Signing, read_card, show_preview, signing_options, situation_with, writer_for
-from p2pledger.cli.consents.templates import with_condition
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH, Language
@@ -332,7 +332,6 @@ def revoke(connection: Connection, number: int, signing: Signing) -> None:
     Example:
       p2pledger wallet revoke 2 --wallet alice.wallet
     """
-    from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.wallet.consents import revoke_consent
 
     found = _numbered(_situations(connection, signing.cards))

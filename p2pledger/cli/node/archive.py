@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.common.receipts import receipt_row
 
 _FILES = click.argument("files", type=FILE, nargs=-1, required=True)
 
@@ -64,7 +65,6 @@ def verify(session: CommandContext, files: tuple[Path, ...]) -> None:
 @with_session
 def show(session: CommandContext, file: Path, height: int) -> None:
     """Verify the block at HEIGHT in FILE, and show its receipts and events."""
-    from p2pledger.cli.governance.tx import receipt_row
     from p2pledger.node.maintenance.archives import block_in
     from p2pledger.primitives.ids import Height
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.node.lines import make_node_check_lines
+from p2pledger.cli.common.own_node import make_node_check_lines
+from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import StoreError
 
@@ -34,7 +35,6 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int, without_databa
     """
     import os
 
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.node.home.backup import CopyRateLimiter, copy_home, copy_node
     from p2pledger.node.home.last_backup import LastBackup, key_hashes, note_backup
 

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import click
 
+from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.extras import require_gateway_libraries
 from p2pledger.primitives.errors import ConfigError
 
 
@@ -43,8 +45,6 @@ def check(session: CommandContext, outgoing: Path | None) -> None:
 
 
 def _check_outgoing(path: Path) -> None:
-    from p2pledger.cli.services.gateway import require_gateway_libraries
-
     require_gateway_libraries()
     from p2pledger.http.outgoing import read_outgoing
 
@@ -56,9 +56,8 @@ def _check_outgoing(path: Path) -> None:
 
 
 def _check_home(session: CommandContext) -> None:
-    from p2pledger.cli.common.connection import Connection
-    from p2pledger.cli.services.hospital import check_sections
     from p2pledger.hospital.derived import gateway_folder
+    from p2pledger.hospital.services import check_sections
     from p2pledger.node.config import Config
 
     home, defaults = session.load_home(), Config().flat()

@@ -8,13 +8,13 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
-from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
+from p2pledger.cli.common.own_node import GIVE_UP_LINES, require_other_copies
+from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.identity.directory import Organisation
-    from p2pledger.node.home.home import Home
 
 
 @click.command("hand-over")
@@ -35,18 +35,18 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool, g
     Example:
       p2pledger member hand-over "Lakeside Hospital" --to city.handover
     """
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian.daemon import require_fresh_state
     from p2pledger.custodian.handover import write_handover
+    from p2pledger.custodian.handover_checks import active_organisation, require_transferable
 
     home, chosen = connection.home(), connection.organisation_id(successor)
     if chosen == home.card.organisation:
         raise InvalidInput("name another member as the successor; to move to a new machine, see 'member replace'")
 
     async def work(ledger: "LedgerClient") -> "Organisation":
-        await _require_transferable(ledger, home)
+        await require_transferable(ledger, home)
         await require_fresh_state(ledger, home)
-        return await _active_organisation(ledger, chosen)
+        return await active_organisation(ledger, chosen)
 
     found = connection.ask(connection.organisation().account, work)
     if not give_up_lines:
@@ -79,15 +79,18 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
       p2pledger member take-over city.handover --to /srv/p2pledger/city \\
           --listen 0.0.0.0:7433
     """
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian.daemon import committed_roots, require_fresh_state
     from p2pledger.custodian.handover import open_all, taking_over
+    from p2pledger.custodian.handover_checks import require_transferable, successor_settings
 
     if not file.exists():
         raise InvalidInput(f"{file} does not exist; give the file that 'member hand-over' wrote")
     own = connection.home()
-    with step_progress_bar() as progress, taking_over(file, own, root, _settings(own, listen), progress) as new:
-        connection.ask(connection.organisation().account, lambda ledger: _require_transferable(ledger, new))
+    with (
+        step_progress_bar() as progress,
+        taking_over(file, own, root, successor_settings(own, listen), progress) as new,
+    ):
+        connection.ask(connection.organisation().account, lambda ledger: require_transferable(ledger, new))
         connection.ask(connection.organisation().account, lambda ledger: require_fresh_state(ledger, own))
         roots = committed_roots(own, custodian=new.card.organisation)
         if roots is None:
@@ -103,57 +106,4 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
         "2. Run 'erase recheck', 'vault serve' and 'member publish --host HOST'. Readers now come to you.\n"
         "3. Run 'keys next' and 'keys rotate', so that the former operator can no longer act.\n"
         f"4. Run 'member backup' and 'member drill'. Then delete {file}, and tell {new.card.name} to shut down."
-    )
-
-
-async def _require_transferable(ledger: "LedgerClient", home: "Home") -> None:
-    """Raise InvalidInput unless this home has the current keys of an active organisation without a validator."""
-    from p2pledger.client.fresh import has_operation
-    from p2pledger.execution.addresses import AddressesPublish
-    from p2pledger.node.home.home import load_seed
-    from p2pledger.primitives.crypto import SigningKey
-
-    if not await has_operation(ledger, AddressesPublish):
-        raise InvalidInput("a handover needs protocol version 3, in which readers find a vault that has moved")
-    found = await _active_organisation(ledger, home.card.organisation)
-    if (found.name, found.account) != (home.card.name, SigningKey(load_seed(home.layout.account_present)).public):
-        raise InvalidInput(f"these are not the current keys of {found.name}; it may have been taken over already")
-    await ledger.update_epochs()
-    if any(seat.organisation == found.id for seat in ledger.epochs.charters.newest.validators.members):
-        raise InvalidInput(f"{found.name} still has a validator, which is not handed over; run 'member leave' first")
-
-
-async def _active_organisation(ledger: "LedgerClient", identifier: bytes) -> "Organisation":
-    from p2pledger.client.fresh import fresh_state
-    from p2pledger.health import state_keys
-    from p2pledger.health.identity.directory import Organisation
-    from p2pledger.primitives.codec import decode
-    from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
-
-    _, data = await fresh_state(ledger, state_keys.organisation(identifier))
-    if data is None:
-        raise InvalidInput(f"the chain has no organisation {identifier.hex()}")
-    found = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
-    if not found.is_active:
-        raise InvalidInput(f"{found.name} is suspended; the members must resume it before a handover")
-    return found
-
-
-def _settings(successor: "Home", listen: str) -> str:
-    """Return the settings of a home that runs beside the successor's own and follows its node."""
-    from p2pledger.node.config import Address
-
-    served = successor.config.observers.listen
-    if not served or not Address.parse(served).port:
-        raise ConfigError(
-            'the new home follows your node as an observer: set observers.listen, such as "127.0.0.1:7426", and '
-            "restart your node"
-        )
-    host, port = Address.parse(served)
-    source = Address({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), port)  # noqa: S104
-    return (
-        "# Port 0 is any free port, so that this home can run beside another.\n"
-        '[client]\nlisten = "127.0.0.1:0"\n\n[ops]\nlisten = "127.0.0.1:0"\n\n'
-        f'[vault]\nlisten = "{Address.parse(listen)}"\nops_listen = "127.0.0.1:0"\n\n'
-        f'[observers.sources]\n"{successor.card.organisation.hex()}" = "{source}"\n'
     )

@@ -7,12 +7,11 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.chain.genesis import Card
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
 
 PURPOSES = {
@@ -93,6 +92,7 @@ def restore(connection: Connection, name: str) -> None:
 
     If you have used 'keys rotate', restore 'account' last, because a node must confirm that it is the current key.
     """
+    from p2pledger.hospital.key_rotation import pass_on_key
     from p2pledger.node.genesis.ceremony import card_from_json
     from p2pledger.node.home.home import read_text, replace_file
     from p2pledger.primitives.crypto import BoxKey, SigningKey
@@ -120,7 +120,7 @@ def restore(connection: Connection, name: str) -> None:
                 f"these words belong to key {public.hex()}, but the {name} key on the member card is {expected.hex()}"
             )
         path = layout.account_now  # A backup may have an earlier rotation's key here, which the chain has retired.
-        _pass_on(connection.home(), SigningKey(seed), connection.organisation().account, "keys restore account")
+        pass_on_key(connection.home(), SigningKey(seed), connection.organisation().account, "keys restore account")
         replace_file(path, seed.hex().encode() + b"\n")
     else:
         create_private(path, seed.hex().encode() + b"\n")
@@ -128,24 +128,9 @@ def restore(connection: Connection, name: str) -> None:
     say("next: p2pledger keys check")
 
 
-def _pass_on(home: "Home", key: "SigningKey", replaced: "SigningKey", command: str) -> None:
-    """Give the machines that share the home's database a key that the chain has confirmed."""
-    from p2pledger.custodian.account_key import publish_key
-    from p2pledger.node.home.home import replace_file
-
-    try:
-        publish_key(home, key, replaced)
-    except StoreError as error:
-        replace_file(home.layout.account_now, key.seed.hex().encode() + b"\n")
-        raise Unavailable(
-            f"the chain and this home have the new key, but the other machines do not: {error}. Run '{command}' again "
-            f"when the database is back, or copy {home.layout.account_now} to them now"
-        ) from error
-
-
 def _is_current_account(connection: Connection, card: "Card", account: "SigningKey") -> bool:
     """Return whether this is the member's current account key on the chain. Raise Unavailable if no node can tell."""
-    from p2pledger.cli.governance.tx import account_of
+    from p2pledger.sdk.lookups import account_of
 
     say("these words do not belong to the key on the member card; checking on the chain whether their key replaced it")
 
@@ -214,33 +199,12 @@ def rotate(connection: Connection) -> None:
     If the key was stolen, the other members replace it with 'member rekey'. For the other keys, see 'node
     new-consensus-key' and 'chain threshold-key refresh'.
     """
-    from p2pledger.client.fresh import require_tip
-    from p2pledger.health.identity.membership import OrganisationKeyRotate
-    from p2pledger.node.home.home import load_seed
-    from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.primitives.ids import AccountKey
-    from p2pledger.storage.files import sync_folder
+    from p2pledger.hospital.key_rotation import rotate_account_key
 
-    home = connection.home()
-    layout = home.layout
-    if not layout.account_next.exists():
-        raise InvalidInput("there is no next key. Create one with 'keys next', and back it up")
-    coming = SigningKey(load_seed(layout.account_next))
-    organisation = connection.organisation()
-    operation = OrganisationKeyRotate(AccountKey(coming.public), organisation.custodian.box.public)
-
-    async def is_current(ledger: "LedgerClient") -> bool:
-        await require_tip(ledger)
-        return (await ledger.whoami()).role == "organisation"
-
-    async def work(ledger: "LedgerClient") -> int:
-        return (await ledger.submit(operation, cosigners=[coming])).executed.receipt.height
-
-    height = None if connection.ask(coming, is_current) else connection.ask(organisation.account, work)
-    _pass_on(home, coming, organisation.account, "keys rotate")
-    layout.account_next.replace(layout.account_now)
-    sync_folder(layout.office)
-    connection.session.show({"account": coming.public, "height": height, "file": layout.account_now})
+    coming, height = rotate_account_key(connection)
+    connection.session.show(
+        {"account": coming.public, "height": height, "file": connection.session.layout().account_now}
+    )
     say("the old key is no longer valid. Back up the new one: 'keys phrase account'")
 
 

@@ -1,8 +1,7 @@
 """`p2pledger node lines`: see who holds the lines of the patients' logs, and bring lost ones back."""
 
 import sys
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -12,8 +11,14 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.exit_statuses import FAILURE
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.common.own_node import (
+    OLD_NODE,
+    ask_own_node,
+    require_line_status,
+)
+from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import ConfigError, InvalidInput, P2PLedgerError, Unavailable, Unreachable
+from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -21,10 +26,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-GIVE_UP_LINES = click.option(
-    "--give-up-lines", is_flag=True, help="Continue even if other validators still lack lines of the patients' logs."
-)
-_OLD_NODE = "this node runs an earlier release or another application, and does not report on log lines"
 _WAIT_S, _REPORT_S = 0.5, 5.0
 
 
@@ -50,7 +51,7 @@ def status(connection: Connection, wait: bool) -> None:
     async def work(ledger: "LedgerClient") -> "LineStatusReply":
         reported_s = trio.current_time()
         while True:
-            found = await _status(ledger)
+            found = await require_line_status(ledger)
             if not wait or found.own.holds_all or (found.is_counted and found.is_exhausted and found.own.missing):
                 return found
             if trio.current_time() - reported_s >= _REPORT_S:
@@ -117,7 +118,7 @@ def can_wipe(connection: Connection) -> None:
         connection.anybody(), lambda ledger: settled_objection(ledger, [own], objection_to_wiping)
     )
     if found is None:
-        raise ConfigError(f"{_OLD_NODE}; ask a newer node with --node")
+        raise ConfigError(f"{OLD_NODE}; ask a newer node with --node")
     _show(connection.session, found)
     if reason:
         raise Unavailable(f"keep this disk: {reason}")
@@ -148,7 +149,6 @@ def import_(session: CommandContext, sources: tuple[Path, ...], unproven: bool, 
     Example:
       p2pledger node lines import /mnt/backup
     """
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.node.maintenance.line_import import Importer
     from p2pledger.node.maintenance.line_sources import LineSources
 
@@ -201,47 +201,6 @@ def accept_loss(session: CommandContext, yes: bool) -> None:
         question = f"Have all members tried their backups and archives for the {counted(missing, 'missing line')}?"
         click.confirm(question, abort=True, err=True)
     _show(session, ask_own_node(session, line_import.accept_loss))
-
-
-def ask_own_node(session: CommandContext, work: "Callable[[LedgerClient], Awaitable[T]]") -> T:
-    """Run `work` at this home's node, with the node's own key."""
-
-    async def checked(ledger: "LedgerClient") -> T:
-        await _status(ledger)
-        return await work(ledger)
-
-    try:
-        return Connection(session, None, (), None, None).ask(session.load_home().keys.node, checked)
-    except Unreachable as error:
-        raise Unreachable(f"this command needs the running node: {error}") from error
-
-
-def make_node_check_lines(session: CommandContext) -> None:
-    """Tell the node that a backup has found lines missing. A stopped node checks its lines when it starts."""
-    from p2pledger.client.line_import import begin_check
-
-    with suppress(P2PLedgerError):
-        ask_own_node(session, begin_check)
-        say("The node is now checking its log lines, and fetches those that it lacks from the other members.")
-
-
-def require_other_copies(connection: Connection, leaving: Sequence[bytes]) -> None:
-    """Raise Unavailable unless the logs are safe without these nodes. See `client/line_copies.py`."""
-    from p2pledger.client import line_copies
-
-    if warning := connection.ask(
-        connection.anybody(), lambda ledger: line_copies.require_other_copies(ledger, leaving)
-    ):
-        say(f"warning: {warning}")
-
-
-async def _status(ledger: "LedgerClient") -> "LineStatusReply":
-    from p2pledger.client.line_copies import line_status
-
-    found = await line_status(ledger)
-    if found is None:
-        raise ConfigError(_OLD_NODE)
-    return found
 
 
 def _described(found: "LineStatusReply") -> str:

@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import NODE_FORM, Connection, with_connection
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.options import require
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.node.lines import make_node_check_lines
-from p2pledger.cli.services.running import require
+from p2pledger.cli.common.own_node import make_node_check_lines
+from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError
+from p2pledger.sdk.connector import NODE_FORM
 
 if TYPE_CHECKING:
     from p2pledger.custodian.member_backup import BackupFolder
@@ -73,7 +75,6 @@ def backup(
     import os
 
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian.member_backup import back_up, keep_newest
     from p2pledger.hospital.derived import own_gateway
     from p2pledger.node.home.backup import CopyRateLimiter
@@ -158,7 +159,6 @@ def drill(
     """
     import tempfile
 
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.custodian import member_backup
     from p2pledger.custodian.backup import Backups
     from p2pledger.custodian.restore_drill import check_restored
@@ -217,7 +217,6 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
     Example:
       p2pledger member restore /mnt/backup --home /var/lib/p2pledger
     """
-    from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.client.time_display import moment
     from p2pledger.custodian import member_backup
     from p2pledger.custodian.restore_losses import ALL_KINDS

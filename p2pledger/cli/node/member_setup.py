@@ -1,19 +1,14 @@
 """`p2pledger member setup`: prepare all services that config.toml switches on."""
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
-from p2pledger.primitives.errors import ConfigError
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.node.home.home import Home
-
-_Step = tuple[str, str]
+    pass
 
 
 @click.command()
@@ -29,120 +24,7 @@ def setup(connection: Connection, offline: bool) -> None:
     Example:
       p2pledger member setup
     """
-    from p2pledger.cli.services.hospital import check_sections
+    from p2pledger.hospital.setup import set_up
 
-    home = connection.home()
-    if not home.config.is_hospital:
-        raise ConfigError(
-            f"{home.layout.config} has no section [hospital]. The guide 'Set up a whole hospital' has an example"
-        )
-    check_sections(connection)
-    steps = {} if offline else dict(_check_staff_list(home))
-    try:
-        steps.update(_write_folders(home))
-    except OSError as error:
-        raise ConfigError(
-            f"{error.filename} cannot be written: {error.strerror}. Create its folder for this user, or set "
-            "hospital.gateway_folder and hospital.portal_folder"
-        ) from error
-    if not offline:
-        steps.update(_prepare_databases(home))
-        if home.config.hospital.host and not home.config.vault.own_node:
-            steps["addresses"] = _publish(connection, home)
-    connection.session.show(steps | _to_pass_on(home))
+    connection.session.show(set_up(connection, offline=offline))
     say("Now restart the services ('systemctl restart p2pledger.target'). 'p2pledger doctor' then tries each of them.")
-
-
-def _check_staff_list(home: "Home") -> Iterator[_Step]:
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.service.staff_file import StaffFiles
-    from p2pledger.custodian.service.staff_report import report_on
-
-    path = home.layout.root / home.config.vault.staff
-    if path.exists():
-        if problem := report_on(lambda: StaffFiles.read(path).examine(path), now_ms()).problem:
-            raise ConfigError(problem)
-        yield "staff list", str(path)
-    elif not (home.config.scim.base or home.config.vault.own_node):
-        say(f"warning: no member of staff can read a chart until you list them in {path}")
-
-
-def _write_folders(home: "Home") -> Iterator[_Step]:
-    from p2pledger.gateway.folder import authorise
-    from p2pledger.hospital import derived, folders
-
-    if _has_gateway(home):
-        has_changed = folders.write_gateway_folder(home)
-        if (key := folders.gateway_key(home)).hex() not in home.config.vault.gateways.values():
-            authorise(home.layout.config, key)
-        yield "gateway's folder", f"{derived.gateway_folder(home)} ({'written' if has_changed else 'unchanged'})"
-    elif home.config.gateway:
-        yield "gateway's folder", f"none here; to run a gateway, copy its keys to {derived.gateway_folder(home)}"
-    if home.config.portal.base:
-        has_changed = folders.write_portal_folder(home)
-        yield "portal's folder", f"{derived.portal_folder(home)} ({'written' if has_changed else 'unchanged'})"
-    for file in folders.remove_unused(home):
-        yield f"{file.stem}'s folder", f"{file} is deleted, so the {file.stem} is switched off; its data stays"
-
-
-def _has_gateway(home: "Home") -> bool:
-    """Tell whether a gateway is to run here. A further machine runs one only if it was given the first one's keys."""
-    from p2pledger.gateway.folder import STAFF
-    from p2pledger.hospital.derived import gateway_folder
-
-    return bool(home.config.gateway) and (not home.config.vault.own_node or (gateway_folder(home) / STAFF).exists())
-
-
-def _prepare_databases(home: "Home") -> Iterator[_Step]:
-    from p2pledger.cli.services.store_owners import owners_of
-    from p2pledger.store import admin
-
-    for name, owner in zip(("database", "gateway's database"), owners_of(home), strict=False):
-        if (stores := owner.stores).server is not None:
-            admin.upgrade(stores.main)
-            yield name, str(stores.server)
-            if stores.embedded():
-                say(f"The data is still in {stores.root}. Stop the services, and run 'p2pledger store move' first.")
-
-
-def _publish(connection: Connection, home: "Home") -> str:
-    from urllib.parse import urlsplit
-
-    from p2pledger.chain.addresses import Addresses, Endpoint
-    from p2pledger.cli.governance.addresses import listening_addresses, publish_addresses
-    from p2pledger.custodian.reader_checks import own_publication
-    from p2pledger.node.config import Address
-
-    texts = listening_addresses(home, home.config.hospital.host)
-    if (base := urlsplit(home.config.gateway.get("base", ""))).hostname:
-        texts["gateway"] = str(Address(base.hostname, base.port or (443 if base.scheme == "https" else 80)))
-    addresses = Addresses(**{service: Endpoint.parse(text) for service, text in texts.items()})
-
-    async def work(ledger: "LedgerClient") -> str:
-        published = await own_publication(home, ledger)
-        if published is not None and (published.node, published.addresses) == (home.node, addresses):
-            return "unchanged"
-        await publish_addresses(ledger, home, addresses)
-        return "published"
-
-    outcome = connection.ask(connection.organisation().account, work)
-    return f"{', '.join(f'{service} {text}' for service, text in texts.items())} ({outcome})"
-
-
-def _to_pass_on(home: "Home") -> dict[str, object]:
-    """Return what the operator must tell the proxy, the identity provider and partner hospitals."""
-    from p2pledger.custodian.console_key import console_key
-    from p2pledger.custodian.service.database import custodian_of
-    from p2pledger.hospital.derived import configured_services
-    from p2pledger.hospital.folders import gateway_key
-
-    found: dict[str, object] = {
-        one.kind: f"listens on {one.listen}" + (f", for {one.base}" if one.base else "")
-        for one in configured_services(home.config)
-    }
-    if home.config.staff.base:
-        from p2pledger.portal.staff.sign_in import RETURN_PATH
-
-        found["redirect URI"] = home.config.staff.base.rstrip("/") + RETURN_PATH
-    keys = [console_key(custodian_of(home)).public, *([gateway_key(home)] if _has_gateway(home) else [])]
-    return found | {"keys for partners": [key.hex() for key in keys]}

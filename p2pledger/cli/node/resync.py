@@ -2,18 +2,17 @@
 
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.client.plurals import counted
 
 if TYPE_CHECKING:
     from p2pledger.engine.executor import RootMismatch
-    from p2pledger.node.maintenance.resync import Progress, StoppedNode
+    from p2pledger.node.maintenance.resync import StoppedNode
 
 WORD = "resync"
 
@@ -93,18 +92,3 @@ def _advise(error: "RootMismatch") -> None:
         "'p2pledger version' with the other members, install their version, and resync again. If the versions are "
         "the same, keep data/ for the developers: this is a bug in the program or a fault in this machine."
     )
-
-
-@contextmanager
-def step_progress_bar() -> "Iterator[Progress]":
-    """Show a progress bar on stderr, if stderr is a terminal."""
-    if not sys.stderr.isatty():
-        yield lambda what, done, total: None
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
-
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn())
-    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("heights", total=None)
-        yield lambda what, done, total: bar.update(task, description=what, completed=done, total=total)

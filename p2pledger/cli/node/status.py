@@ -43,7 +43,8 @@ def status(connection: Connection, shows_all: bool) -> None:
 
 
 def _show_all(connection: Connection) -> None:
-    from p2pledger.cli.common.node_survey import diagnose, show_members
+    from p2pledger.cli.common.node_survey import show_members
+    from p2pledger.hospital.diagnosis import diagnose
 
     async def show(found: "ConsortiumDiagnosis", _: "LedgerClient | None") -> None:
         show_members(connection, found)

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
-from p2pledger.cli.common.node_survey import diagnose, show_members
+from p2pledger.cli.common.node_survey import show_members
 
 if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis
@@ -27,6 +27,7 @@ def top(connection: Connection, every_s: float, looks: int | None) -> None:
     Example:
       p2pledger node top --every 5
     """
+    from p2pledger.hospital.diagnosis import diagnose
 
     async def show(found: "ConsortiumDiagnosis", _: "LedgerClient | None") -> None:
         if connection.session.form == "table":

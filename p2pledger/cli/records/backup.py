@@ -9,6 +9,7 @@ from p2pledger.cli.common.connection import Connection, vault_of, with_connectio
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.records.erasures import recheck_now
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Rejected, Unavailable
@@ -49,7 +50,7 @@ def create(connection: Connection, folder: Path) -> None:
     from p2pledger.custodian.machines import note_backup_keys
 
     note_backup_keys(connection.home())
-    one = _backups(connection).make(_store(connection), folder, now_ms())
+    one = backups_of(connection).make(_store(connection), folder, now_ms())
     connection.session.show({"set": one.set_id, "file": str(one.path), "batches": len(one.manifests)})
 
 
@@ -65,7 +66,7 @@ def list_(connection: Connection) -> None:
             "file": str(one.path),
             "is there": one.path.exists(),
         }
-        for one in _backups(connection).sets()
+        for one in backups_of(connection).sets()
     ]
     connection.session.show_all(rows, ["set", "made", "batches", "file", "is there"])
 
@@ -79,7 +80,7 @@ def check(connection: Connection, set_id: bytes, folder: Path | None) -> None:
 
     Exits with status 5 if any byte has changed.
     """
-    backups = _backups(connection)
+    backups = backups_of(connection)
     files = backups.check(_found(backups, set_id, folder))
     connection.session.show({"set": set_id, "files": files, "whole": True})
 
@@ -94,10 +95,9 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     Manifests in the set replace those in the vault. Records that were erased after the backup are then deleted
     again. If no node can tell which those are, run 'erase recheck' later.
     """
-    from p2pledger.cli.records.erase import recheck_now
     from p2pledger.custodian.store_places import StorePlace
 
-    backups = _backups(connection)
+    backups = backups_of(connection)
     found = _found(backups, set_id, folder)
     StorePlace.own(connection.home()).begin_again()
     files = backups.restore(found, _store(connection))
@@ -118,12 +118,14 @@ def _found(backups: "Backups", set_id: bytes, folder: Path | None) -> "BackupSet
     return one if folder is None else backups.moved(one, folder)
 
 
-def _backups(connection: Connection) -> "Backups":
-    from p2pledger.cli.records.erase import backups_of
-
-    return backups_of(connection)
-
-
 def _store(connection: Connection) -> "ObjectStore":
 
     return vault_of(connection, connection.organisation()).store
+
+
+def backups_of(connection: Connection) -> "Backups":
+    """Open the store, in the home directory, of the keys that encrypt the vault's backup sets."""
+    from p2pledger.custodian.backup import Backups
+    from p2pledger.node.home.layout import Layout
+
+    return Backups(Layout(connection.session.home).vault_backups)

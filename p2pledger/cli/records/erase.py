@@ -7,39 +7,32 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, tables_of, vault_of, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.connection import FILE, Connection, cards_in, tables_of, vault_of, with_connection
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
+from p2pledger.cli.common.own_node import compacted_stores
+from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.records.erase_request import ERASURE, decide, erasures_of, request, submit
+from p2pledger.cli.records.erasures import ERASURE, erasures_of, recheck_now, submit
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.custodian.backup import Backups
+    from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.erasure import EraseOrder, EraseReport, ErasureContext, ErasureFiles
-    from p2pledger.custodian.erasure_recheck import Rechecked
     from p2pledger.health.records.erasure import Erasure
-    from p2pledger.primitives.ids import Bytes16
-    from p2pledger.wallet.keyring import Patient
 
-_SERVICE_S_MAX = 24 * 3600.0
-"""How long a command waits while the vault service is erasing, which includes a whole backup."""
+_SUBCOMMANDS = {"decide": "records.erase_request:decide", "request": "records.erase_request:request"}
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def erase() -> None:
     """Request, decide, carry out and certify erasures.
 
     The patient runs 'request'. The custodian runs 'decide'. With vault.auto_erase, the vault services do the rest.
     Otherwise the custodian runs 'run' and 'certify', and each holder of copies runs 'replica' and 'certify'.
     """
-
-
-erase.add_command(request)
-erase.add_command(decide)
 
 
 @erase.command("run")
@@ -61,52 +54,17 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     import trio
 
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.identities.guardian import cards_in
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.erasure import carry_out, proven_erasure
-    from p2pledger.custodian.erasure_recheck import LOCK
-    from p2pledger.custodian.erasure_replicas import prepare_order, require_batches
-    from p2pledger.custodian.ingest.commit import patient_of
-    from p2pledger.custodian.service.database import open_locks
+    from p2pledger.custodian.erasure_run import ErasureRun
     from p2pledger.custodian.store_places import StorePlace
 
-    organisation = connection.organisation()
-
-    async def work(ledger: "LedgerClient") -> "tuple[Erasure, Patient]":
-        asked = await proven_erasure(ledger, erase_id)
-        return asked, await patient_of(ledger, asked.request.pid)
-
-    asked, patient = connection.ask(organisation.account, work)
-    if asked.custodian != organisation.custodian.organisation:
-        raise InvalidInput(
-            f"erasure {erase_id.hex()} belongs to another custodian. If you hold copies for it, run 'erase replica'"
-        )
-    if asked.status == "refused":
-        raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
-    place = StorePlace.own(connection.home())
+    erasure = ErasureRun(connection.home(), erase_id, now_ms, say, accept_loss)
+    asked, patient = connection.ask(connection.organisation().account, erasure.fetch_accepted)
     if accept_loss:
-        place.accept_loss()
+        StorePlace.own(erasure.home).accept_loss()
     context = _erasure_context(connection)
-    backups = context.backups.sets()
-    batches, lost = _batches_of(connection, asked, accept_loss)
-
-    async def delete() -> None:
-        replicas = replicas_of(connection.home(), context.vault)
-        if context.papers.report(erase_id) is None or order_to is not None:  # A signed order names the manifests.
-            place.require_present()
-            await require_batches(batches, context.vault, replicas, lost)
-            await prepare_order(asked, context, replicas)
-        async with open_locks(connection.home()).hold(LOCK, wait_s=_SERVICE_S_MAX):
-            steps = carry_out(asked, context, patient, now_ms())
-            while step := await trio.to_thread.run_sync(next, steps, ""):  # A lost lock stops it between two steps.
-                say(f"done: {step}")
-
-    try:
-        trio.run(delete)
-    finally:  # It may stop after this machine's backups, and a repetition would find them unchanged.
-        if {one.set_id for one in backups} - {one.set_id for one in context.backups.sets()}:
-            say("the vault in all tapes and off-site copies of your backups is unreadable now: copy the backup again")
-    _pass_on(connection, context, asked, order_to)
+    order = trio.run(partial(erasure.erase_as_custodian, asked, patient, context, will_sign_order=order_to is not None))
+    if order_to is not None:
+        _write_order(connection, context, erase_id, order, order_to)
     _show_report(connection, context.papers.report(erase_id))
     if cards_in(connection).of(asked.request.pid) is not None:
         say(
@@ -116,41 +74,25 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
 
 
-def _pass_on(connection: Connection, context: "ErasureContext", asked: "Erasure", order_to: Path | None) -> None:
-    """Delete the copies at the replicas, and write the order for their holders."""
+def _write_order(
+    connection: Connection, context: "ErasureContext", erase_id: bytes, order: "EraseOrder | None", file: Path
+) -> None:
     from p2pledger.custodian.erasure import sign_order
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
 
-    erase_id, organisation = asked.request.erase_id, connection.organisation()
-    order = context.papers.known_order(erase_id)
-    if asked.custodian not in asked.missing:
-        context.papers.finish(erase_id)
-    if order is not None and asked.missing:
-        _erase_copies(connection, context, order)
-    if order_to is not None:
-        if order is None:
-            raise InvalidInput(
-                f"cannot write the order: erasure {erase_id.hex()} was certified by an earlier release, which has "
-                "deleted it. List the holder in vault.replicas, so that the order can be worked out again"
-            )
-        write_new(order_to, encode(sign_order(order, context.vault.store, context.chain, organisation.account)), 0o600)
-        say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
-
-
-def _batches_of(connection: Connection, asked: "Erasure", accept_loss: bool) -> "tuple[list[Bytes16], set[str]]":
-    """Return an erasure's batches, and the hexadecimal ids of the batches that the operator has given up."""
-    from p2pledger.custodian.daemon import accepted_as_lost
-
-    assert asked.decided is not None, "a proven erasure is decided"
-    batches = [part.batch_id for part in asked.decided.terms.parts]
-    return batches, {batch.hex() for batch in batches} if accept_loss else accepted_as_lost(connection.home())
+    if order is None:
+        raise InvalidInput(
+            f"cannot write the order: erasure {erase_id.hex()} was certified by an earlier release, which has "
+            "deleted it. List the holder in vault.replicas, so that the order can be worked out again"
+        )
+    signed = sign_order(order, context.vault.store, context.chain, connection.organisation().account)
+    write_new(file, encode(signed), 0o600)
+    say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {file.name}")
 
 
 def _compact(connection: Connection, following: str, is_now: bool) -> None:
     """Compact the stores if that was asked for, and print the next step in `following`."""
-    from p2pledger.cli.node.compact import compacted_stores
-
     for store in compacted_stores(connection.session) if is_now else ():
         say(f"done: {store['store']} compacted, {store['before']} bytes before, {store['after']} after")
     say(following)
@@ -167,18 +109,13 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
     If the command is interrupted, run it again.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.daemon import copies_of
     from p2pledger.custodian.erasure import (
         account_of,
-        carry_out_at_holder,
         check_order,
         proven_erasure,
-        remains,
     )
-    from p2pledger.custodian.erasure_replicas import require_mounted_copies
-    from p2pledger.custodian.store_places import StorePlace
+    from p2pledger.custodian.erasure_run import ErasureRun
     from p2pledger.node.home.home import read_bounded
-    from p2pledger.vault.objects import is_content
 
     organisation = connection.organisation()
 
@@ -189,23 +126,8 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
     asked, account = connection.ask(organisation.account, work)
     chain = connection.founding().chain
     signed = check_order(read_bounded(order_file, 4 * 1024 * 1024), chain, account, asked)
-    papers, place = _erasure_files(connection), StorePlace(connection.home(), asked.custodian)
-    if accept_loss:
-        place.accept_loss()
-    else:
-        require_mounted_copies(connection.home(), asked.custodian)
-    place.require_present()
-    copies = copies_of(connection.home(), asked.custodian)
-    if not any(map(is_content, copies.names())):
-        place.require_only_store()
-        say(
-            f"warning: {copies} has no records of this custodian. If your copies are on a volume that is not mounted, "
-            "mount it and run this command again before you certify"
-        )
-    holder = organisation.custodian.organisation
-    # Once all is done, an old order would only delete the manifests that a later erasure has written.
-    if holder in asked.missing or papers.report(erase_id) is None or remains(signed.order, [copies]):
-        carry_out_at_holder(signed, copies, papers, holder, now_ms())
+    papers = _erasure_files(connection)
+    ErasureRun(connection.home(), erase_id, now_ms, say, accept_loss).erase_as_holder(asked, signed, papers)
     say("done: replica")
     _show_report(connection, papers.report(erase_id))
     say(f"next: p2pledger erase certify {erase_id.hex()}")
@@ -220,43 +142,17 @@ def certify(connection: Connection, erase_id: bytes) -> None:
     Run this after 'erase run' or 'erase replica'. It checks the store once more, and succeeds if the chain already
     has the certificate.
     """
-    import trio
 
-    from p2pledger.cli.governance.tx import show_receipt
-    from p2pledger.custodian.erasure import certify as sign
-    from p2pledger.custodian.service.erasure_letters import erasure_of
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.erasure_run import ErasureRun
 
-    papers = _erasure_files(connection)
-    account, own = connection.organisation().account, connection.home().card.organisation
-
-    async def work(ledger: "LedgerClient") -> "Receipt | None":
-        if any(one.holder == own for one in (await erasure_of(ledger, erase_id)).certified):
-            papers.finish(erase_id)
-            return None
-        if papers.report(erase_id) is not None and (order := papers.known_order(erase_id)) is not None:
-            await trio.to_thread.run_sync(_require_erased, connection, order)
-        return await sign(ledger, papers, erase_id)
-
-    receipt = connection.ask(account, work)
+    erasure = ErasureRun(connection.home(), erase_id, now_ms, say)
+    work = partial(erasure.certify, papers=_erasure_files(connection), is_attended=sys.stdin.isatty())
+    receipt = connection.ask(connection.organisation().account, work)
     if receipt is None:
         say("this certificate is already on the chain")
     else:
         show_receipt(connection, receipt.executed)
-
-
-def _require_erased(connection: Connection, order: "EraseOrder") -> None:
-    from p2pledger.custodian.daemon import copies_of, own_store
-    from p2pledger.custodian.erasure_service import require_still_erased
-    from p2pledger.custodian.store_places import StorePlace
-
-    home = connection.home()
-    (place := StorePlace(home, order.custodian)).require_present()
-    is_own = order.custodian == home.card.organisation
-    require_still_erased(order, own_store(home) if is_own else copies_of(home, order.custodian))
-    if sys.stdin.isatty():
-        place.require_only_store()
-    elif warning := place.prepare_certificate():
-        say(f"warning: this certificate is also your word for an earlier store: {warning}")
 
 
 @erase.command("recheck")
@@ -273,17 +169,6 @@ def recheck(connection: Connection) -> None:
     )
     if done.failures:
         raise Unavailable(f"the vault itself is clean, but {'; '.join(done.failures)}")
-
-
-def recheck_now(connection: Connection) -> "Rechecked":
-    """Repeat the chain's erasures in this home."""
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.erasure_recheck import recheck_vault
-
-    home, organisation = connection.home(), connection.organisation()
-    vault = vault_of(connection, organisation)
-    work = partial(recheck_vault, home=home, vault=vault, replicas=replicas_of(home, vault), is_thorough=True)
-    return connection.ask(organisation.account, work)
 
 
 @erase.command("status")
@@ -364,35 +249,10 @@ def _erasure_context(connection: Connection) -> "ErasureContext":
     return erasure_context(connection.home(), vault_of(connection, connection.organisation()))
 
 
-def backups_of(connection: Connection) -> "Backups":
-    """Open the store, in the home directory, of the keys that encrypt the vault's backup sets."""
-    from p2pledger.custodian.backup import Backups
-    from p2pledger.node.home.layout import Layout
-
-    return Backups(Layout(connection.session.home).vault_backups)
-
-
 def _erasure_files(connection: Connection) -> "ErasureFiles":
     from p2pledger.custodian.erasure import ErasureFiles
 
     return ErasureFiles(connection.home().layout.erasures, tables_of(connection))
-
-
-def _erase_copies(connection: Connection, context: "ErasureContext", order: "EraseOrder") -> None:
-    """Delete the copies at the replicas that are reachable. Every holder must still receive the order as a file."""
-    import trio
-
-    from p2pledger.custodian.daemon import replicas_of
-
-    replicas = replicas_of(connection.home(), context.vault)
-    if not replicas.holders:
-        return
-    try:
-        trio.run(replicas.delete, order.names)
-        trio.run(replicas.keep, [batch for batch in order.batches if context.vault.has_batch(batch)])
-        say(f"done: copies at {', '.join(holder.name for holder in replicas.holders)}")
-    except Unavailable as error:
-        say(f"not done: {error}. Run the command again, or give the holders the order (--order-to)")
 
 
 def _show_report(connection: Connection, report: "EraseReport | None") -> None:

@@ -11,21 +11,20 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, tables_of, vault_of, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.records.erasures import ERASURE, submit
+from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
 from p2pledger.health.vocabulary import ErasureBasis
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.erasure import EraseLetter
     from p2pledger.custodian.erasure_decision import ErasureDecider
     from p2pledger.custodian.service.erasure_letters import ErasureLetters
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.health.records.erasure import Erasure
-    from p2pledger.primitives.codec import Record
-    from p2pledger.wallet.keyring import PersonKeys
 
-ERASURE = click.argument("erase_id", metavar="ERASURE", type=Hex(16))
 _BASES = click.Choice(get_args(ErasureBasis))
 _REFS = re.compile(r"([0-9a-fA-F]{32})(?:/([0-9]{1,5})(?:-([0-9]{1,5}))?)?")
 
@@ -64,6 +63,7 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
     from p2pledger.custodian.erasure import EraseLetter
     from p2pledger.health.records.erasure import Asker
     from p2pledger.node.home.home import write_new
+    from p2pledger.sdk.lookups import box_of
 
     asker: Asker
     if connection.wallet_file is None:
@@ -83,29 +83,6 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
     say(
         f"erasure {made.erase_id.hex()} is requested. Give {letter} to the custodian; 'erase status' shows the decision"
     )
-
-
-def box_of(connection: Connection, asking: "PersonKeys", custodian: bytes) -> bytes:
-    """Return a custodian's encryption key: from its member card in the genesis, or from the chain if it
-    joined later.
-    """
-    from p2pledger.client.fresh import fresh_state
-    from p2pledger.health import state_keys
-    from p2pledger.health.identity.directory import Organisation
-    from p2pledger.primitives import limits
-    from p2pledger.primitives.codec import decode
-
-    for card in connection.founding().genesis.cards:
-        if card.organisation == custodian:
-            return card.box
-
-    async def work(ledger: "LedgerClient") -> bytes:
-        _, data = await fresh_state(ledger, state_keys.organisation(custodian))
-        if data is None:
-            raise Unavailable(f"organisation {custodian.hex()} is not in a checkpoint yet. Try again soon")
-        return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).box
-
-    return connection.ask(asking.signing, work)
 
 
 @click.command("decide")
@@ -138,7 +115,6 @@ def decide(
     Once you accept it, no reader can decrypt the records any more. Members in vault.replicas are first registered as
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
-    from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.erasure_letters import ErasureLetters
 
@@ -203,25 +179,6 @@ def _warn_about_other_copies(found: "Sequence[RecordRef]") -> None:
             "warning: other copies or versions of these records will remain, because nobody asked to erase them: "
             f"{', '.join(map(str, found[:3]))}{more}"
         )
-
-
-def submit(connection: Connection, *operations: "Record") -> None:
-    """Submit the operations in one transaction, and show its receipt."""
-    from p2pledger.cli.governance.tx import show_receipt
-
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await ledger.submit(*operations)
-
-    show_receipt(connection, connection.ask(connection.signer(), work).executed)
-
-
-def erasures_of(connection: Connection, pid: bytes | None) -> "list[Erasure]":
-    """Fetch a patient's erasure requests, or all open ones if `pid` is None."""
-
-    async def work(ledger: "LedgerClient") -> "list[Erasure]":
-        return await ledger.erasures(pid)
-
-    return connection.ask(connection.signer(), work)
 
 
 def _all_erasures(connection: Connection, pid: bytes | None) -> "list[Erasure]":

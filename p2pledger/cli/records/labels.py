@@ -9,6 +9,7 @@ import click
 
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, progress_lines, say, with_session
+from p2pledger.extras import require_gateway_libraries
 from p2pledger.primitives.errors import InvalidInput, StoreError
 
 if TYPE_CHECKING:
@@ -89,8 +90,6 @@ def build(
 
 
 def _from_server(url: str, token_file: Path | None, outgoing: Path | None, roots: "Roots") -> "Iterator[DerivedTable]":
-    from p2pledger.cli.services.gateway import require_gateway_libraries
-
     require_gateway_libraries()
     from p2pledger.http.outgoing import read_outgoing
     from p2pledger.portal.staff.sign_in import is_secure_url

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from p2pledger.cli.common.connection import home_vault
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.desk import DeskOptions, with_desk
@@ -32,7 +33,6 @@ def missing(options: DeskOptions) -> None:
     Example:
       p2pledger patient missing
     """
-    from p2pledger.cli.records.vault import home_vault
     from p2pledger.custodian.patient_resource import patient_resource
     from p2pledger.custodian.service.patient_index import identifiers_in
 

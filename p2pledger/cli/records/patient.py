@@ -6,14 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.connection import FILE, home_vault
+from p2pledger.cli.common.drafts import make_draft
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.read_trace import trace_read
 from p2pledger.cli.common.values import ACTOR_KINDS, DurationValue, Hex, Instant
-from p2pledger.cli.records.desk import DeskOptions, clerk_options, with_desk
-from p2pledger.cli.records.missing_patients import dismiss, enrol, missing
-from p2pledger.cli.records.patient_review import alive, distinct, joined, numbers, review, split
+from p2pledger.cli.records.desk import DeskOptions, clerk_options, numbers, with_desk
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import LANGUAGES, Language
@@ -34,9 +33,19 @@ _UNTIL = click.option("--until", "until_ms", type=Instant(is_end=True), help="Th
 _CAPACITIES: dict[str, "Capacity"] = {"patient": "patient", "parent": "proxy", "proxy": "proxy", "guardian": "guardian"}
 """A parent has a choice of their own, because a parent's limit would not narrow a form recorded as a guardian's."""
 _DRAFT_MS = 23 * 3_600_000
+_SUBCOMMANDS = {
+    "dismiss": "records.missing_patients:dismiss",
+    "enrol": "records.missing_patients:enrol",
+    "missing": "records.missing_patients:missing",
+    "alive": "records.patient_review:alive",
+    "distinct": "records.patient_review:distinct",
+    "joined": "records.patient_review:joined",
+    "review": "records.patient_review:review",
+    "split": "records.patient_review:split",
+}
 
 
-@click.group(cls=CommandGroup, commands=[missing, enrol, dismiss, review, distinct, joined, split, alive])
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def patient() -> None:
     """Record paper forms, issue claim codes and merge duplicates for patients without a wallet.
 
@@ -57,7 +66,6 @@ def show(options: DeskOptions, who: str) -> None:
     """
     import trio
 
-    from p2pledger.cli.records.vault import home_vault
     from p2pledger.client.patients import patient_status
     from p2pledger.custodian.people.directory import PatientDirectory
 
@@ -348,7 +356,6 @@ def deaths(options: DeskOptions, other: str | None, target: Path | None) -> None
     Example:
       p2pledger patient deaths --with "Public Health Agency" --to deaths.draft
     """
-    from p2pledger.cli.governance.tx import make_draft
     from p2pledger.primitives.limits import OPERATIONS_MAX
 
     connection, marks = options.connection, options.run(lambda desk: desk.unconfirmed_deaths())

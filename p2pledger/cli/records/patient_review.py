@@ -1,19 +1,17 @@
 """`p2pledger patient review` and its neighbours: find records that may be one person, and identities that are two."""
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE
+from p2pledger.cli.common.connection import FILE, home_vault
 from p2pledger.cli.common.output import say
-from p2pledger.cli.records.desk import DeskOptions, clerk_options, with_desk
+from p2pledger.cli.records.desk import DeskOptions, clerk_options, numbers, with_desk
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.patient_index import Identifier
     from p2pledger.custodian.service.review_desk import ComparedRecord
 
 _SIDE = ("pid", "numbers", "name", "born")
@@ -26,7 +24,6 @@ def review(options: DeskOptions) -> None:
 
     If they are one person, run 'patient merge'. Otherwise run 'patient distinct'.
     """
-    from p2pledger.cli.records.vault import home_vault
     from p2pledger.custodian.people.survey import survey
     from p2pledger.custodian.service.review_desk import ReviewDesk
     from p2pledger.store.errors import LockBusy
@@ -138,11 +135,6 @@ def alive(options: DeskOptions, who: str) -> None:
         say("the chain has this death, so a second member must sign the correction: see 'p2pledger patient deaths'")
     else:
         say("the death is withdrawn")
-
-
-def numbers(identifiers: "Sequence[Identifier]") -> list[str]:
-    """Write identifiers as the commands take them."""
-    return [f"{system}|{value}" for system, value in identifiers]
 
 
 def _side(record: "ComparedRecord") -> dict[str, object]:

@@ -58,7 +58,7 @@ def _rows(table: Path) -> list[tuple[int, list[str]]]:
 
 
 def _patient(text: str, folder: Path) -> tuple[bytes, bytes | None]:
-    from p2pledger.cli.identities.wallet import read_patient_card
+    from p2pledger.wallet.patient_cards import read_patient_card
 
     match = _PID.fullmatch(text)
     if match is None:

@@ -8,14 +8,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, labels_of, vault_of, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, ref_of
-from p2pledger.cli.records.record_check import check
-from p2pledger.cli.records.record_document import document
-from p2pledger.cli.records.record_ingest import deposit, ingest
-from p2pledger.cli.records.record_read import ask, export, get, handover, index
-from p2pledger.cli.records.record_relabel import relabel, reseal
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Code, Rejected
 
@@ -24,19 +19,28 @@ if TYPE_CHECKING:
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.records.manifest import Manifest
     from p2pledger.records.version_history import Lineage
+_SUBCOMMANDS = {
+    "check": "records.record_check:check",
+    "document": "records.record_document:document",
+    "deposit": "records.record_ingest:deposit",
+    "ingest": "records.record_ingest:ingest",
+    "ask": "records.record_read:ask",
+    "export": "records.record_read:export",
+    "get": "records.record_read:get",
+    "handover": "records.record_read:handover",
+    "index": "records.record_read:index",
+    "relabel": "records.record_relabel:relabel",
+    "reseal": "records.record_relabel:reseal",
+}
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def record() -> None:
     """Ingest, read and export health records.
 
     Records are stored encrypted in their custodian's vault. The chain holds only commitments to them. A custodian uses
     'ingest', a reader 'get', and a patient 'export'.
     """
-
-
-for command in (ingest, document, relabel, reseal, deposit, index, ask, get, check, handover, export):
-    record.add_command(command)
 
 
 @record.command("list")

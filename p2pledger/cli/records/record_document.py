@@ -6,20 +6,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import Connection, vault_of, with_connection
+from p2pledger.cli.common.connection import Connection, locks_of, vault_of, with_connection
 from p2pledger.cli.common.output import say
-from p2pledger.cli.records.patients import patients_given
-from p2pledger.cli.records.record_ingest import (
+from p2pledger.cli.records.ingesting import (
     ONE_TIME,
     WITHOUT_RELEASE,
     YES,
     confirm_cda_patients,
     deposit_all,
-    locks_of,
     origin_of,
+    register_replica_holders,
     report_heirs,
     undeposited_versions,
 )
+from p2pledger.cli.records.patients import patients_given
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
@@ -73,7 +73,6 @@ def document(
     and encounter that consents depend on. A CDA document also gets the labels of its codes; 'record ingest' reads
     the other details from it too.
     """
-    from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest import documents
     from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller

@@ -1,36 +1,31 @@
 """Commands that read records: `record index`, `ask` and `get` for readers, `handover` and `export` for patients."""
 
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, cosigner, vault_of, with_connection
+from p2pledger.cli.common.drafts import make_draft
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
-from p2pledger.cli.consents.templates import explain_decision
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError
+from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.health.consent.contracts import AccessRequest
+    from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.records.chart_index import ChartIndex
     from p2pledger.records.reader import ReadResult, Source
-    from p2pledger.records.tickets import Ticket, Tickets
+    from p2pledger.records.tickets import Ticket
+    from p2pledger.sdk.record_access import WantedAccess
     from p2pledger.wallet.keyring import PersonKeys
 
 DENIED = 4
-_FIELDS_SET_BY = {"--declare": ("classes", "months", "authors", "encounters"), "--name-records": ("records",)}
-"""For each option, the fields of the access request that it fills."""
-_PREDICTION_S_MAX = 10.0
-"""How long to wait for a node to predict a decision, before sending the request instead."""
 FOLDER = click.Path(file_okay=False, path_type=Path)
 
 
@@ -166,12 +161,12 @@ def ask(connection: Connection, colleague: str | None, target: Path | None, **as
 
     Read them with 'record get --access'. Exits with status 0 if access is allowed and 4 if it is denied.
     """
-    from p2pledger.cli.governance.tx import make_draft
+    from p2pledger.sdk.record_access import make_request, tickets_of
 
     reader = connection.persona()
     if colleague is not None:
-        operation, ticket = _request(connection, reader, **asked)
-        _tickets(connection).keep(ticket)
+        operation, ticket = make_request(connection, reader, _wanted(**asked))
+        tickets_of(connection).keep(ticket)
         make_draft(connection, reader.signing, operation, [cosigner(connection, colleague)], target)
     else:
         ticket = _obtain_access(connection, reader, **asked)
@@ -221,8 +216,9 @@ def get(
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
     from p2pledger.records.reader import OwnVault, RecordMismatch, read_records, read_unrefused, tell
+    from p2pledger.sdk.record_access import tickets_of
 
-    reader, tickets = connection.persona(), _tickets(connection)
+    reader, tickets = connection.persona(), tickets_of(connection)
     if access_id is None:
         ticket, wanted = _obtain_access(connection, reader, refs=refs, **asked), None
     else:
@@ -321,9 +317,9 @@ def export(connection: Connection, store: Path, folder: Path) -> None:
 
 def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None) -> "Source":
     """Return the source of the encrypted records: the service in --vault, this home's vault, or the published one."""
-    from p2pledger.cli.records.vault import vault_address
     from p2pledger.records.reader import OwnVault
     from p2pledger.records.vault_service import VaultSource
+    from p2pledger.sdk.lookups import vault_address
 
     if vault is None and connection.session.home.is_dir() and connection.home().card.organisation == ticket.custodian:
         return OwnVault(vault_of(connection, connection.organisation()))
@@ -349,9 +345,7 @@ def _judged_vault(connection: Connection, ledger: "LedgerClient") -> "Source":
     return JudgedVault(vault_of(connection, own), own.custodian, tables, ledger.as_account(own.account), ledger.account)
 
 
-def _request(
-    connection: Connection,
-    reader: "PersonKeys",
+def _wanted(
     *,
     index_file: Path | None,
     card_file: Path | None,
@@ -364,31 +358,16 @@ def _request(
     slip_file: Path | None,
     is_declared: bool,
     name_records: bool,
-) -> "tuple[AccessRequest, Ticket]":
-    from p2pledger.audit.disclosures import AccessStatement
+) -> "WantedAccess":
     from p2pledger.cli.consents.consent_options import purpose_of
     from p2pledger.cli.consents.signing import read_card
-    from p2pledger.node.home.home import write_new
-    from p2pledger.records.reader import ask_for
+    from p2pledger.sdk.record_access import WantedAccess
 
     if purpose_text is None:
         raise InvalidInput("use --purpose, or --access to continue an earlier request")
-    operation, ticket = ask_for(
-        reader,
-        connection.founding().chain,
-        _chosen(index_file, classes, refs, is_all),
-        purpose_of(purpose_text),
-        connection.time_ms(reader.signing) + span_ms,
-        card=None if card_file is None else read_card(card_file),
-        reason=None if reason is None else reason.encode(),
-        declared=is_declared,
-        by_name=name_records,
-    )
-    # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
-    if slip_file is not None:
-        slip = AccessStatement(ticket.access_id, ticket.salt, ticket.scope, reason)
-        write_new(slip_file, slip.dump().encode(), 0o600)
-    return operation, ticket
+    records, purpose = _chosen(index_file, classes, refs, is_all), purpose_of(purpose_text)
+    card = None if card_file is None else read_card(card_file)
+    return WantedAccess(records, purpose, span_ms, card, reason, slip_file, is_declared, name_records)
 
 
 def _chosen(index_file: Path | None, classes: tuple[str, ...], refs: tuple[str, ...], is_all: bool) -> "ChartIndex":
@@ -405,83 +384,16 @@ def _chosen(index_file: Path | None, classes: tuple[str, ...], refs: tuple[str, 
     return found.of_classes(*classes) if classes else found.of_records([ref_of(text) for text in refs])
 
 
-def _tickets(connection: Connection) -> "Tickets":
-    from p2pledger.records.tickets import Tickets
-
-    wallet = connection.wallet_file
-    if wallet is None:
-        raise InvalidInput("only a person can read records: use --wallet FILE and --at ORGANISATION")
-    return Tickets(wallet.with_name(f"{wallet.name}.accesses"))
-
-
 def _obtain_access(connection: Connection, reader: "PersonKeys", **asked: "Any") -> "Ticket":
-    """Request access and return its ticket. Exit with status 4 if it is denied.
+    """Request access and return its ticket. Exit with status 4 if it is denied."""
+    from p2pledger.sdk.record_access import request_access
 
-    Without a consent card, we cannot know which attributes the consent depends on. So if the request is denied as out
-    of scope, ask once more and declare them all. No card shows the patient's restrictions, so do the same after those.
-    Every request is a line in the patient's log, so leave the second one out if we can tell that it would fail too.
-    """
-    operation, ticket = _request(connection, reader, **asked)
-    code = _submit_request(connection, reader, operation, ticket)
-    more = _fuller_request(connection, reader, **asked) if _may_say_too_little(code, asked["card_file"]) else None
-    unsaid = [] if more is None else _options_between(operation, more[0])
-    may_repeat = asked["slip_file"] is None and (code == Code.E_OBJECTION or asked["card_file"] is None)
-    if more is not None and unsaid and may_repeat:
-        if _predicted_code(connection, reader, more[0]) == code:
-            say(f"not asking again: the node predicts the same denial with {' and '.join(unsaid)}")
-        else:
-            say(
-                "a consent may depend on details that this request did not declare; asking once more, with those "
-                f"details. To send only that request, use {' and '.join(unsaid)}"
-            )
-            code, ticket = _submit_request(connection, reader, *more), more[1]
-        unsaid = []
+    code, ticket, unsaid = request_access(connection, reader, _wanted(**asked))
     if code == Code.OK:
         return ticket
     if advice := _advice(code, unsaid, len(ticket.scope)):
         say(advice)
     raise click.exceptions.Exit(DENIED)
-
-
-def _may_say_too_little(code: int, card_file: Path | None) -> bool:
-    """Return whether a denial may be due to undeclared attributes. A card's document says which its consent needs."""
-    from p2pledger.cli.consents.signing import read_card
-
-    if code == Code.E_SCOPE:
-        return card_file is None or read_card(card_file).document is None
-    return code == Code.E_OBJECTION
-
-
-def _options_between(sent: "AccessRequest", fuller: "AccessRequest") -> list[str]:
-    """Return the options that would add what only the fuller request declares."""
-    return [
-        option
-        for option, fields in _FIELDS_SET_BY.items()
-        if any(getattr(sent, field) != getattr(fuller, field) for field in fields)
-    ]
-
-
-def _predicted_code(connection: Connection, reader: "PersonKeys", operation: "AccessRequest") -> int | None:
-    """Return the code that the chain would give this request, or None if we cannot find out without sending it.
-
-    Nodes predict decisions only for members, so this needs a home with the organisation's key. It must only ever take
-    the place of a request that follows a logged denial, or else a reader could probe restrictions without a trace.
-    """
-    import trio
-
-    from p2pledger.health_wire.dry_run_api import Foresee, ForeseeReply
-    from p2pledger.primitives.ids import AccountKey
-
-    async def work(ledger: "LedgerClient") -> int | None:
-        with trio.move_on_after(_PREDICTION_S_MAX):
-            asked = Foresee(0, AccountKey(reader.signing.public), (operation,))
-            return (await ledger.ask_unverified(asked, ForeseeReply)).decisions[0].code
-        return None
-
-    with suppress(P2PLedgerError, OSError):  # The home may be another user's. Then the chain decides.
-        if connection.home().founding.chain == connection.founding().chain:
-            return connection.ask(connection.organisation().account, work)
-    return None
 
 
 def _advice(code: int, unsaid: list[str], records: int) -> str:
@@ -501,36 +413,6 @@ def _advice(code: int, unsaid: list[str], records: int) -> str:
         "the patient has restricted access to all or part of the chart; the denial does not say which. If it is part, "
         f"{other_request} may be allowed; the patient's log shows every request. Otherwise {remedy}"
     )
-
-
-def _fuller_request(
-    connection: Connection, reader: "PersonKeys", **asked: "Any"
-) -> "tuple[AccessRequest, Ticket] | None":
-    """Return the request with as much declared as fits, or None. A long chart can have too many records or authors."""
-    declared = asked | {"is_declared": True, "slip_file": None}  # The statement is about the request that was sent.
-    for names_records in (True, False):
-        with suppress(InvalidInput):
-            return _request(connection, reader, **declared | {"name_records": names_records})
-    return None
-
-
-def _submit_request(connection: Connection, reader: "PersonKeys", operation: "AccessRequest", ticket: "Ticket") -> int:
-    """Submit the request, print the decision and return its code. Delete the ticket if access is denied."""
-    from p2pledger.wallet.consents import decision_of
-
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await ledger.submit(operation)
-
-    _tickets(connection).keep(ticket)
-    receipt = connection.ask(reader.signing, work)
-    decided = decision_of(receipt.executed)
-    say(
-        f"{explain_decision(connection, decided)}; height {receipt.executed.receipt.height}, "
-        f"line {decided.sequence} of the patient's log, access {decided.access_id.hex()}"
-    )
-    if not decided.is_allowed:
-        _tickets(connection).forget(ticket.access_id)
-    return decided.decision
 
 
 def _write_records(reading: "ReadResult", folder: Path | None) -> None:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import Connection, labels_of, vault_of, with_connection
+from p2pledger.cli.common.connection import Connection, labels_of, locks_of, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex, MonthsValue
-from p2pledger.cli.records.record_ingest import deposit_all, locks_of, origin_of, undeposited_versions
+from p2pledger.cli.records.ingesting import deposit_all, origin_of, undeposited_versions
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.relabelling import Relabelled
+    from p2pledger.custodian.ingest.renewal import Renewal
     from p2pledger.custodian.ingest.stay_copies import StayCopies
     from p2pledger.records.vault import Vault
 
@@ -60,6 +61,7 @@ def relabel(
       p2pledger record relabel --less-inherited --renew
     """
     from p2pledger.custodian.ingest import relabelling
+    from p2pledger.custodian.ingest.renewal import withhold_outdated
     from p2pledger.health.records.versions import RecordSupersede
 
     knows_versions = _supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
@@ -75,7 +77,7 @@ def relabel(
     changed, may_lose = _judge_all(judge, people), also_less or less_inherited
     found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:
-        _withhold(connection, vault, people, found)
+        withhold_outdated(vault, found, _wanted_copies(connection, vault, people))
     withheld = vault.withheld()
     _preview(connection, found, withheld)
     if unlisted := len(changed) - len(found):
@@ -95,13 +97,6 @@ def relabel(
         say(f"{counted(len(stays), 'stay needs', 'stays need')} a new reduced copy. Use --renew to make that")
 
 
-def _withhold(connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]") -> None:
-    """Withhold the records that have become more sensitive, and the reduced copies that are outdated."""
-    assert vault.withheld_list is not None, "a home's vault has a list"
-    copies = {str(one.earlier_copy) for one in _wanted_copies(connection, vault, people) if one.earlier_copy}
-    vault.withheld_list.add(copies.union(str(one.ref) for one in found if one.is_more_sensitive) - vault.withheld())
-
-
 def _stay_copies(connection: Connection, vault: "Vault") -> "StayCopies":
     from p2pledger.custodian.ingest.chart_labels import ChartLabeller
     from p2pledger.custodian.ingest.stay_copies import StayCopies
@@ -116,25 +111,22 @@ def _wanted_copies(connection: Connection, vault: "Vault", people: "Sequence[byt
 
 def _renew_copies(connection: Connection, vault: "Vault", people: "Sequence[bytes]", *, one_time: bool) -> None:
     """Commit the reduced copies of stays that are missing or outdated."""
+    if stays := _wanted_copies(connection, vault, people):
+        renewal, copies = _renewal(connection, vault, stays, one_time, False), _stay_copies(connection, vault)
+        count = connection.ask(connection.organisation().account, partial(renewal.commit_copies, copies=copies))
+        say(f"{counted(count, 'stay has', 'stays have')} a new reduced copy")
+
+
+def _renewal(
+    connection: Connection, vault: "Vault", found: "Sequence[Relabelled]", one_time: bool, without_release: bool
+) -> "Renewal":
     from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.heirs import CHART_LOCK
+    from p2pledger.custodian.ingest.renewal import Renewal
 
-    if not (stays := _wanted_copies(connection, vault, people)):
-        return
-    origin, patients = origin_of(
-        connection, vault, {x.batch.pid.hex(): (x.batch.pid, None) for x in stays}, one_time, False
-    )
-    copies = replace(_stay_copies(connection, vault), replicas=replicas_of(connection.home(), vault))
-
-    async def work(ledger: "LedgerClient") -> int:
-        count, locks = 0, locks_of(connection)
-        for patient in patients.values():
-            async with locks.hold(CHART_LOCK, patient.pid):
-                count += sum(len(one.entries) for one in await copies.renew(ledger, origin, patient))
-        return count
-
-    count = connection.ask(connection.organisation().account, work)
-    say(f"{counted(count, 'stay has', 'stays have')} a new reduced copy")
+    given = {one.batch.pid.hex(): (one.batch.pid, None) for one in found}
+    origin, named = origin_of(connection, vault, given, one_time, without_release)
+    patients = {bytes.fromhex(name): patient for name, patient in named.items()}
+    return Renewal(vault, replicas_of(connection.home(), vault), locks_of(connection), origin, patients)
 
 
 def _judge_all(judge: "Callable[[bytes], Iterable[Relabelled]]", people: "Sequence[bytes]") -> "list[Relabelled]":
@@ -210,25 +202,16 @@ def _renew(
 def _commit_interrupted(
     connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]"
 ) -> dict[bytes, int]:
-    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch.
-
-    Also finish any interrupted ingest of the `found` records, because only a committed record can get a new version.
-    """
+    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch."""
     from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.commit import commit_missing
+    from p2pledger.custodian.ingest.renewal import commit_interrupted
 
-    custodian = connection.organisation()
-    sizes = {one.batch_id: len(one.entries) for pid in people for one in vault.chart(pid) if one.change == "relabelled"}
-    copies = {one.batch_id for pid in people for one in vault.chart(pid) if any(x.original for x in one.entries)}
-
-    async def work(ledger: "LedgerClient") -> dict[bytes, int]:
-        committed = await commit_missing(ledger, vault, batches, replicas_of(connection.home(), vault))
-        for batch_id in sorted(committed.keys() - sizes.keys()):
-            say(f"committed batch {batch_id.hex()}, whose ingest had been interrupted")
-        return {batch_id: sizes[batch_id] for batch_id in committed if batch_id in sizes}
-
-    batches = {*sizes, *copies, *(one.batch.batch_id for one in found)}
-    return connection.ask(custodian.account, work) if batches else {}
+    replicas = replicas_of(connection.home(), vault)
+    work = partial(commit_interrupted, vault=vault, replicas=replicas, people=people, found=found)
+    renewed, ingested = connection.ask(connection.organisation().account, work)
+    for batch_id in ingested:
+        say(f"committed batch {batch_id.hex()}, whose ingest had been interrupted")
+    return renewed
 
 
 def _new_versions(
@@ -242,43 +225,18 @@ def _new_versions(
     excluding: int | None = None,
     judge: "Callable[[bytes], Iterable[Relabelled]] | None" = None,
 ) -> dict[bytes, int]:
-    """Encrypt and commit new versions of the records. Return the number of records in each new batch.
+    """Commit new versions with a progress bar. Return the number of records in each new batch."""
+    from p2pledger.custodian.ingest.renewal import by_patient
+    from p2pledger.custodian.ingest.resealing import prepared_for
 
-    `excluding` is passed to `prepared_for`. `judge` labels each chart once more under its lock, because a record that
-    has arrived since the list was made may need a label that was about to go.
-    """
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.commit import keep_and_commit
-    from p2pledger.custodian.ingest.heirs import CHART_LOCK
-    from p2pledger.custodian.ingest.resealing import prepared_for, reseal_records
-
-    by_patient: dict[bytes, list[Relabelled]] = {}
-    for one in found:
-        by_patient.setdefault(one.batch.pid, []).append(one)
-    if not by_patient:
+    if not found:
         return {}
-    custodian = connection.organisation()
-    replicas = replicas_of(connection.home(), vault)
-    origin, patients = origin_of(
-        connection, vault, {pid.hex(): (pid, None) for pid in by_patient}, one_time, without_release
-    )
+    renewal = _renewal(connection, vault, found, one_time, without_release)
     if excluding is not None:
-        origin = prepared_for(origin, by_patient, excluding)
-
-    async def work(ledger: "LedgerClient") -> dict[bytes, int]:
-        renewed, locks = dict[bytes, int](), locks_of(connection)
-        with progress_bar("sealing") as report:
-            for done, (pid, listed) in enumerate(by_patient.items(), start=1):
-                async with locks.hold(CHART_LOCK, pid):
-                    refs = {one.ref for one in listed}
-                    some = listed if judge is None else [one for one in judge(pid) if one.ref in refs]
-                    for prepared in reseal_records(vault, some, origin, patients[pid.hex()], also_less=also_less):
-                        await keep_and_commit(ledger, vault, prepared, replicas=replicas)
-                        renewed[prepared.operation.batch_id] = len(prepared.manifest.entries)
-                report(done, len(by_patient))
-        return renewed
-
-    return connection.ask(custodian.account, work)
+        renewal = replace(renewal, origin=prepared_for(renewal.origin, by_patient(found), excluding))
+    with progress_bar("sealing") as report:
+        work = partial(renewal.commit_versions, found=found, judge=judge, report=report, also_less=also_less)
+        return connection.ask(connection.organisation().account, work)
 
 
 @click.command("reseal")

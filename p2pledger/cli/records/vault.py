@@ -7,32 +7,34 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, own_node, tables_of, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.connection import FILE, Connection, home_vault, tables_of, with_connection
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.records.backup import backup
-from p2pledger.cli.records.vault_machines import add_machine, edited_files, machines
+from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
-from p2pledger.primitives.ids import Bytes16
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.daemon import ServiceInstance
     from p2pledger.custodian.repair import VaultRepairReport
     from p2pledger.node.home.home import Home
-    from p2pledger.records.vault import Vault
-    from p2pledger.vault.connection import VaultAddress
     from p2pledger.vault.replicas import Replicas
 
 SAMPLE = 100
 """The number of objects checked per audit. A replica holder that has lost one object in fifty is caught in 87% of such
 audits.
 """
+_SUBCOMMANDS = {
+    "backup": "records.backup:backup",
+    "add-machine": "records.vault_machines:add_machine",
+    "files": "records.vault_machines:edited_files",
+    "machines": "records.vault_machines:machines",
+}
 
 
-@click.group(cls=CommandGroup, commands=[backup, add_machine, edited_files, machines])
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def vault() -> None:
     """Serve, back up, audit and repair the vault, which stores the encrypted records."""
 
@@ -61,28 +63,9 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
       p2pledger vault serve --instance b \\
           --listen 0.0.0.0:7433 --ops-listen 127.0.0.1:7434
     """
-    import gc
+    from p2pledger.hospital.vault_process import run_vault_service
 
-    import trio
-
-    from p2pledger.cli.services.hospital import further_services
-    from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, own_vault, serve_vault
-    from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.custodian.service.emergency_summaries import FoundLinks
-    from p2pledger.hospital.merge_links import follow_links
-    from p2pledger.service.runner import prepare_process
-
-    async def follow(pid: bytes) -> FoundLinks:
-        return await follow_links(home, tables_of(connection), node.account, pid, node.now_ms())
-
-    home, wallet = connection.home(), connection.organisation()
-    prepare_process(home.config.node.log_level, home.config.node.log_format)
-    node = OwnNode(home, lambda: own_node(home), wallet.account)
-    ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
-    further = {} if instance else further_services(connection, node, ours)
-    gc.freeze()  # Listing a long chart makes many objects without cycles, and each collection would scan all modules.
-    gc.set_threshold(10_000)
-    trio.run(serve_vault, home, ours, node, _instance(home, instance, listen, ops_listen), further, follow)
+    run_vault_service(connection, _instance(connection.home(), instance, listen, ops_listen))
 
 
 def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":
@@ -300,36 +283,6 @@ def repair(connection: Connection, restore: bool) -> None:
         raise Unavailable(
             f"{counted(len(mended.failures), 'replica is', 'replicas are')} not complete; try again when all are back"
         )
-
-
-async def register_replica_holders(connection: Connection, ledger: "LedgerClient") -> None:
-    """Register the members in `vault.replicas` on the chain as replica holders, and report the newly
-    registered ones.
-    """
-    from p2pledger.custodian.daemon import replica_holder_names
-    from p2pledger.custodian.ingest.commit import register_holders
-
-    names = replica_holder_names(connection.home())
-    custodian = connection.organisation().custodian.organisation
-    for keeper in await register_holders(ledger, custodian, list(names)):
-        say(f"{names[Bytes16(keeper)]} is registered as a holder of copies, and will certify erasures")
-
-
-def home_vault(connection: Connection, home: "Home") -> "Vault":
-    """Open the organisation's vault, in its local folder or S3 bucket."""
-    from p2pledger.custodian.daemon import own_vault
-
-    return own_vault(home, connection.organisation().custodian, progress_lines(INDEXING))
-
-
-def vault_address(connection: Connection, text: str) -> "VaultAddress":
-    """Resolve a vault service's HOST:PORT=NODE, or the name of a member that has published its vault's address."""
-    from p2pledger.vault.connection import VaultAddress
-
-    locator = connection.locator()
-    node = locator.vault(text)
-    names = connection.epochs().names | {one.node: one.name for one in locator.book.contacts}
-    return VaultAddress(names.get(node.key, f"node {node.key[:4].hex()}"), node.host, node.port, node.key)
 
 
 def _replicas(connection: Connection) -> "Replicas":

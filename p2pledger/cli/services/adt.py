@@ -1,15 +1,12 @@
 """`p2pledger adt`: receive the hospital's HL7 v2 ADT feed."""
 
-from importlib.util import find_spec
-
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.values import Instant
 from p2pledger.cli.services.running import OPS_LISTEN, node_client, run_alone
-from p2pledger.extras import how_to_install
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.extras import require_adt_library
 
 
 @click.group(cls=CommandGroup)
@@ -43,12 +40,6 @@ def serve(connection: Connection, ops_listen: str) -> None:
     settings = node.home.config.adt
     listing = Listing("adt", settings.listen, bool(settings.certificate), ops_listen=ops_listen, is_configured=True)
     run_alone(node.home, listing, receive)
-
-
-def require_adt_library() -> None:
-    """Raise ConfigError, with the command that installs it, if the ADT receiver's library is missing."""
-    if find_spec("hl7apy") is None:
-        raise ConfigError(f"the ADT receiver needs hl7apy: {how_to_install('adt')}")
 
 
 @adt.command("refused")

@@ -8,19 +8,15 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.cli.services.gateway_enrol import enrol
 from p2pledger.client.plurals import counted
-from p2pledger.extras import how_to_install
+from p2pledger.extras import how_to_install, require_gateway_libraries
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
+from p2pledger.primitives.key_values import parse_pairs
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.client.organisations import KeyedMember
-    from p2pledger.gateway.wiring import GatewaySetup
-    from p2pledger.primitives.ids import NodeId
-    from p2pledger.vault.connection import VaultAddress
+    pass
 
 FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 _OVERRIDES = click.option(
@@ -31,26 +27,15 @@ _OVERRIDES = click.option(
     help="Use this value instead of the one in gateway.toml, such as listen=0.0.0.0:8443. Can be repeated.",
 )
 _HEADER = "Authorization: Bearer "
-_LIBRARIES = ("anycorn", "starlette", "httptools", "httpx2")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=LazyCommands({"enrol": "services.gateway_enrol:enrol"}))
 def gateway() -> None:
     """Run a FHIR R4 gateway that enforces consents and logs every access.
 
     The gateway sits in front of a hospital's own FHIR server or its vault. To see one at work, run 'gateway try'.
     """
     require_gateway_libraries()
-
-
-def require_gateway_libraries() -> None:
-    """Raise ConfigError, with the command that installs them, if the gateway's libraries are missing."""
-    missing = [name for name in _LIBRARIES if find_spec(name) is None]
-    if missing:
-        raise ConfigError(f"the gateway needs {', '.join(missing)}: {how_to_install('gateway')}")
-
-
-gateway.add_command(enrol)
 
 
 @gateway.command("init")
@@ -88,7 +73,6 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
           --upstream http://127.0.0.1:8080/fhir \\
           --issuer https://login.example.org
     """
-    from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
     from p2pledger.gateway import folder as folders
     from p2pledger.node.home.home import write_new
@@ -148,6 +132,7 @@ def check(session: CommandContext, folder: Path | None, staff: Path | None, over
       p2pledger gateway check --staff /var/lib/p2pledger/staff.csv
     """
     from p2pledger.cli.services.gateway_check import check_and_show
+    from p2pledger.gateway.setup_loader import load_gateway_setup
 
     if folder is None and staff is None:
         raise click.UsageError("give the gateway's FOLDER, or --staff FILE")
@@ -164,6 +149,7 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     import trio
 
     from p2pledger.cli.consents.signing import read_card
+    from p2pledger.gateway.setup_loader import load_gateway_setup
     from p2pledger.gateway.wiring import store_consent_cards
 
     trio.run(store_consent_cards, load_gateway_setup(session, folder), [read_card(path) for path in cards])
@@ -190,6 +176,7 @@ def contradicted(session: CommandContext, folder: Path, reviewed: tuple[str, ...
       p2pledger gateway contradicted gw --reviewed 7032676f6af1c2d3a1b2c3d4e5f60718
     """
     from p2pledger.cli.services.gateway_contradicted import list_or_remove
+    from p2pledger.gateway.setup_loader import load_gateway_setup
 
     list_or_remove(session, load_gateway_setup(session, folder).open_stores(), reviewed)
 
@@ -225,6 +212,7 @@ def start(
       p2pledger gateway start gw
     """
     from p2pledger.gateway.serve import run_process
+    from p2pledger.gateway.setup_loader import load_gateway_setup
     from p2pledger.gateway.workers import run_workers
     from p2pledger.service.runner import prepare_process
 
@@ -246,10 +234,10 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
 
     import trio
 
-    from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
     from p2pledger.gateway.serve import run_patient_gateway
     from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.sdk.lookups import member_of, vault_address
 
     if connection.wallet_file is None or not vaults:
         raise InvalidInput(
@@ -260,7 +248,7 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
     connection.locator().try_refresh()
     for text in vaults:
         where = vault_address(connection, text)
-        member = _member_of(connection, where.node)
+        member = member_of(connection, where.node)
         if member is None:
             raise InvalidInput(f"--vault {text} does not name a member's node")
         custodians.append(PatientCustodian(member.name, wallet.at(member.organisation), where))
@@ -310,115 +298,3 @@ def own_token(path: Path) -> str:
     if not path.exists():
         create_private(path, f"{_HEADER}{secrets.token_urlsafe(32)}\n".encode())
     return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
-
-
-def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[str, ...] = ()) -> "GatewaySetup":
-    """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
-    from p2pledger.cli.governance.genesis_options import parse_pairs
-    from p2pledger.cli.records.vault import vault_address
-    from p2pledger.client.validator_addresses import with_published_validators
-    from p2pledger.gateway.config import load_config
-    from p2pledger.gateway.folder import GENESIS
-    from p2pledger.gateway.sources.remote import RemoteGateway
-    from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
-
-    config = load_config(folder, parse_pairs(overrides))
-    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)
-    connection.locator().try_refresh()
-    founding, nodes = connection.founding(), connection.nodes()
-    if config.ledger.published:
-        nodes = with_published_validators(nodes, connection.locator().book, connection.epochs().charters)
-    custodian_address, others = vault_address(connection, config.ledger.office), list[RemoteCustodian]()
-    card = _member_of(connection, custodian_address.node)
-    if card is None:
-        raise ConfigError(f"ledger.office = {config.ledger.office!r} does not name a member's node")
-    further = _further_services(connection, "ledger", custodian_address, config.ledger.offices)
-    for name, one in config.vault.custodians.items():
-        where = vault_address(connection, one.office)
-        neighbour = _member_of(connection, where.node)
-        if neighbour is None:
-            raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
-        further |= _further_services(connection, f"vault.custodians.{name}", where, one.offices)
-        others.append(RemoteCustodian(name, neighbour.organisation, where, one.people))
-    remotes = [
-        RemoteGateway(
-            name,
-            _named(connection, f"houses.{name}.member", one.member),
-            one.base.rstrip("/"),
-            one.people,
-            one.member,
-            one.merge,
-            one.identifiers,
-        )
-        for name, one in config.houses.items()
-    ]
-    guests = () if config.overlay is None else config.overlay.welcome
-    welcome = frozenset(_named(connection, "overlay.welcome", name) for name in guests)
-    named = {one.organisation: config.vault.custodians[one.name].stand_in for one in others}
-    named[card.organisation] = config.vault.stand_in
-    replicas = {whose: vault_address(connection, text) for whose, text in named.items() if text}
-    return GatewaySetup(
-        folder,
-        config,
-        founding,
-        card,
-        nodes,
-        custodian_address,
-        others,
-        remotes,
-        welcome,
-        failover_replicas=replicas,
-        further_services=further,
-    )
-
-
-def _further_services(
-    connection: Connection, section: str, first: "VaultAddress", texts: tuple[str, ...]
-) -> "dict[VaultAddress, list[VaultAddress]]":
-    """Parse the setting `offices` of a section. Raise ConfigError if it names another member's service."""
-    from p2pledger.cli.records.vault import vault_address
-
-    others = [vault_address(connection, text) for text in texts]
-    if any(one.node != first.node for one in others):
-        raise ConfigError(f"{section}.offices must name the same member as {section}.office")
-    return {first: others} if others else {}
-
-
-def _named(connection: Connection, setting: str, name: str) -> bytes:
-    """Return the id of the member that a setting names. Raise ConfigError, or Unreachable if no node answers."""
-    known = {one.name: one.organisation for one in connection.founding().genesis.cards}
-    if name not in known:
-        known |= {one.name: one.organisation for one in _all_members(connection)}
-    if name not in known:
-        raise ConfigError(f"{setting} = {name!r} does not name a member")
-    return known[name]
-
-
-def _all_members(connection: Connection) -> "list[KeyedMember]":
-    """Return all members, asking the nodes for those that joined after the genesis. May raise Unreachable."""
-    import secrets
-
-    from p2pledger.client.organisations import later_members
-    from p2pledger.primitives.crypto import SigningKey
-
-    async def ask(ledger: "LedgerClient") -> "list[KeyedMember]":
-        await ledger.update_epochs()
-        return [*connection.founding().genesis.cards, *await later_members(ledger)]
-
-    return connection.ask(SigningKey(secrets.token_bytes(32)), ask)
-
-
-def _member_of(connection: Connection, node: "NodeId") -> "KeyedMember | None":
-    """Return the member that runs a node, or None. Ask the nodes if it is not a founder; this may raise Unreachable."""
-    locator, charters = connection.locator(), connection.epochs().charters
-
-    def owner() -> bytes | None:
-        return ({seat.node: seat.organisation for seat in charters.seats} | locator.book.owners(charters)).get(node)
-
-    if owner() is None:
-        locator.refresh()
-    organisation = owner()
-    founder = next((card for card in charters.founding.genesis.cards if card.organisation == organisation), None)
-    if founder is not None or organisation is None:
-        return founder
-    return next((one for one in _all_members(connection) if one.organisation == organisation), None)

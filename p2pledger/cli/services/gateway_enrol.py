@@ -39,9 +39,9 @@ def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None
     """
     import trio
 
-    from p2pledger.cli.services.gateway import load_gateway_setup
     from p2pledger.gateway.bulk_enrolment import BulkEnrolment, import_enrolment_position
     from p2pledger.gateway.people.patient_lists import NamedPatients, members_of
+    from p2pledger.gateway.setup_loader import load_gateway_setup
     from p2pledger.gateway.wiring import upstream_patients
 
     if ids is not None and group is not None:

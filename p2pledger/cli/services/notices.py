@@ -4,9 +4,10 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.options import require
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.services.running import OPS_LISTEN, overridden, require, run_alone
+from p2pledger.cli.services.running import OPS_LISTEN, overridden, run_alone
 
 
 @click.group(cls=CommandGroup)

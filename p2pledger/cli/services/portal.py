@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
-from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup, LazyCommands
+from p2pledger.cli.common.options import CERTIFICATES
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.node.doctor import CERTIFICATES
-from p2pledger.cli.services.notices import notices
-from p2pledger.cli.services.running import OPS_LISTEN, overridden
-from p2pledger.cli.services.staff import OUTGOING, staff
+from p2pledger.cli.services.running import OPS_LISTEN, OUTGOING, overridden
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -20,9 +18,10 @@ if TYPE_CHECKING:
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
+_SUBCOMMANDS = {"notices": "services.notices:notices", "staff": "services.staff:staff"}
 
 
-@click.group(cls=CommandGroup, commands=[notices, staff])
+@click.group(cls=CommandGroup, commands=LazyCommands(_SUBCOMMANDS))
 def portal() -> None:
     """Run the web portal for patients, staff, privacy officers and operators."""
 
@@ -93,12 +92,12 @@ def serve(
 
     require_portal()
 
-    from p2pledger.cli.services.portal_process import PortalProcess, portal_settings
+    from p2pledger.hospital.portal_process import PortalProcess, portal_settings
     from p2pledger.http.outgoing import load_outgoing, read_outgoing
 
-    connection, options, folder = portal_settings(connection, folder)
+    connector, options, folder = portal_settings(connection, folder)
     outgoing = read_outgoing(outgoing_file) if outgoing_file else load_outgoing(options.outgoing, folder)
-    PortalProcess(connection, overridden(options, flags), folder, outgoing, certificates, operator).run()
+    PortalProcess(connector, overridden(options, flags), folder, outgoing, certificates, operator).run()
 
 
 @portal.command("admit")

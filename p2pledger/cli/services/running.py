@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from p2pledger.cli.common.connection import Connection, own_node
+from p2pledger.cli.common.connection import FILE, Connection, own_node
 
 if TYPE_CHECKING:
     from msgspec import Struct
@@ -20,6 +20,12 @@ if TYPE_CHECKING:
 S = TypeVar("S", bound="Struct")
 OPS_LISTEN = click.option(
     "--ops-listen", default="", metavar="HOST:PORT", help="Serve health checks and metrics at this loopback address."
+)
+OUTGOING = click.option(
+    "--outgoing",
+    "outgoing_file",
+    type=FILE,
+    help="A TOML file whose table [outgoing] sets a proxy or a client certificate for requests to other servers.",
 )
 
 
@@ -37,12 +43,6 @@ def _plain(value: object) -> object:
     if isinstance(value, tuple):
         return tuple(map(_plain, value))
     return str(value.absolute()) if isinstance(value, Path) else value
-
-
-def require(value: str, flag: str, setting: str) -> None:
-    """Raise UsageError if neither a flag nor its setting has supplied a value."""
-    if not value:
-        raise click.UsageError(f"Missing option '{flag}'. Give it, or set {setting} in config.toml.")
 
 
 def node_client(connection: Connection) -> "OwnNode":

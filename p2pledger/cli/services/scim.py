@@ -1,7 +1,6 @@
 """`p2pledger provisioning`: let the identity provider push its users and groups."""
 
 from functools import partial
-from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 import click
@@ -10,13 +9,10 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.services.running import OPS_LISTEN, overridden, run_alone
-from p2pledger.extras import how_to_install
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.extras import require_scim_libraries
 
 if TYPE_CHECKING:
     from p2pledger.custodian.service.database import Tables
-
-_LIBRARIES = ("scim2_server", "anycorn", "starlette", "httptools")
 
 
 @click.group(cls=CommandGroup)
@@ -75,12 +71,6 @@ def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     require_token(_tables(connection))
     listing = Listing("scim", settings.listen, bool(settings.certificate), settings.base, ops_listen)
     run_alone(home, listing, partial(serve_scim, home, settings))
-
-
-def require_scim_libraries() -> None:
-    """Raise ConfigError, with the command that installs them, if the SCIM server's libraries are missing."""
-    if missing := [name for name in _LIBRARIES if find_spec(name) is None]:
-        raise ConfigError(f"the SCIM server needs {', '.join(missing)}: {how_to_install('scim')}")
 
 
 @provisioning.command("reset")

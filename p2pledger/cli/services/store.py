@@ -14,7 +14,7 @@ from p2pledger.cli.common.output import CommandContext, progress_lines, say, wit
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.cli.services.store_owners import StoreOwner
+    from p2pledger.hospital.store_owners import StoreOwner
     from p2pledger.store.admin import Progress
     from p2pledger.store.checks import StoreReport
     from p2pledger.store.move import Moved
@@ -206,14 +206,14 @@ def accept_restore(session: CommandContext, gateway_folder: Path | None) -> None
 
 
 def _owner(session: CommandContext, gateway_folder: Path | None) -> "StoreOwner":
-    from p2pledger.cli.services.store_owners import GatewayOwner, HomeOwner
+    from p2pledger.hospital.store_owners import GatewayOwner, HomeOwner
 
     return HomeOwner(session.load_home()) if gateway_folder is None else GatewayOwner(gateway_folder)
 
 
 def _owners(session: CommandContext, gateway_folder: Path | None) -> "list[StoreOwner]":
     """Return the named gateway, or else the home with its own gateway."""
-    from p2pledger.cli.services.store_owners import GatewayOwner, owners_of
+    from p2pledger.hospital.store_owners import GatewayOwner, owners_of
 
     return owners_of(session.load_home()) if gateway_folder is None else [GatewayOwner(gateway_folder)]
 

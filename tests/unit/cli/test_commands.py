@@ -159,3 +159,12 @@ def test_a_typo_gets_only_visible_names_as_suggestions(typo, suggested):
     result = invoke(typo)
     assert result.exit_code == 2
     assert sorted(re.findall(r"'([\w-]+)'", result.stderr.partition("Did you mean")[2])) == suggested
+
+
+def test_help_begins_with_a_few_valid_command_lines_for_a_newcomer():
+    first_screen = "\n".join(invoke("--help").stdout.splitlines()[:15])
+    lines = re.findall(r"^ +p2pledger (.+?)  ", first_screen, re.MULTILINE)
+    assert (lines[0], len(lines)) == ("demo", 6)
+    for line in lines:
+        path = re.split(r" (?=--|[A-Z])", line)[0]
+        find(path).command.make_context(path, line.removeprefix(path).split()).close()

@@ -3,11 +3,11 @@
 import shutil
 from contextlib import contextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from p2pledger.cli.records import erase
-from p2pledger.custodian import daemon
+from p2pledger.custodian import daemon, erasure_run
 from p2pledger.custodian import erasure as steps
 from p2pledger.custodian.daemon import copies_of
 from p2pledger.custodian.member_backup import BackupFolder, back_up
@@ -99,8 +99,8 @@ def test_a_replica_that_lacks_the_batch_does_not_show_that_it_is_lost(custodian,
     async def audit(*_):
         return [None, holder]
 
-    monkeypatch.setattr(daemon, "replicas_of", lambda *_: SimpleNamespace(holders=[holder], audit=audit))
-    monkeypatch.setattr(erase, "_erase_copies", lambda *_: None)
+    monkeypatch.setattr(erasure_run, "replicas_of", lambda *_: SimpleNamespace(holders=[holder], audit=audit))
+    monkeypatch.setattr(erasure_run.ErasureRun, "_erase_copies", AsyncMock())
     with unmounted(custodian.folders[0]):
         assert "mount it" in said(custodian.run("erase", "run", erasure, expect=75))
         custodian.run("erase", "run", erasure, "--accept-loss")

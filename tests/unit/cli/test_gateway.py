@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.cli.common.output import CommandContext
-from p2pledger.cli.services.gateway import load_gateway_setup
 from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.setup_loader import load_gateway_setup
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home, load_seed
 from p2pledger.primitives.errors import ConfigError

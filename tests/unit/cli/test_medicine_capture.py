@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from p2pledger.cli.applications import medicine
-from p2pledger.cli.applications.medicine_documents import tables
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines import event_store
+from p2pledger.medicines.capture_setup import tables
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.epcis.identifiers import check_digit

@@ -17,7 +17,7 @@ from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.medicines.contracts import ProductRegister
 from p2pledger.health.medicines.stock import UnitStatus, search_contents, unit_of
 from p2pledger.health_wire.medicine_api import GetPackContents, PackContentsReply
-from p2pledger.medicines import client
+from p2pledger.medicines import client, trading
 from p2pledger.medicines.client import PackageNames
 from p2pledger.medicines.epcis.documents import read_document, write_document
 from p2pledger.medicines.epcis.event_hash import event_id
@@ -91,7 +91,7 @@ class House(Connection):
 @pytest.fixture
 def houses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, House]:
     """A maker and a pharmacy."""
-    monkeypatch.setattr(medicine, "_names", lambda _: NAMES)
+    monkeypatch.setattr(trading, "package_names", lambda _: NAMES)
     monkeypatch.setattr(client, "KEYS_PER_PERIOD", 1)
     trade = Trade()
     trade.does(MAKER, ProductRegister(NAMES.product(GTIN)))

@@ -11,6 +11,7 @@ from p2pledger.cli.applications import medicine
 from p2pledger.health import state_keys
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyStop, trade_key_of
+from p2pledger.medicines import trading
 from p2pledger.medicines.client import Trader, acting_key, stop_operation, take_over_operations
 from p2pledger.medicines.history import named_as
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
@@ -169,7 +170,7 @@ def test_only_an_address_that_goes_through_the_own_node_is_warned_of(houses, cap
         (corner, corner.organisation().account, 0),
         (replace(corner, node_texts=("another member's",)), TILL, 0),
     ):
-        send = medicine._sender(house)
+        send = trading.sender_of(house)
         for _ in range(2):
             send(signer, lambda ledger: ledger.current(b"key"))
         assert capsys.readouterr().err.count("whose address it is") == warnings

@@ -11,10 +11,10 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.cli.applications.medicine_documents import now, tables
-from p2pledger.cli.applications.medicine_server import plan
+from p2pledger.cli.applications.medicine_documents import now
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines.capture import CaptureOptions, read_partners
+from p2pledger.medicines.capture_setup import plan, tables
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.server import app, capture, jobs

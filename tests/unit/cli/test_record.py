@@ -5,7 +5,7 @@ from importlib.resources import files
 
 import pytest
 
-from p2pledger.cli.identities.wallet import PATIENT_CARD
+from p2pledger.wallet.patient_cards import PATIENT_CARD
 from tests.cda import cda
 from tests.mhd import provide
 from tests.unit.cli.town import NAMES, Town, run, said

@@ -149,7 +149,7 @@ class TestVersionFour:
         ann.types("consent", "restrict", "--visit=Encounter/private", "--names", ann.names)
         ann.is_asked_for([OTHER_VISIT], "--home", ann.town.home(), expect=0)
         monkeypatch.setattr("tests.unit.cli.town.foreseen", behind)
-        monkeypatch.setattr("p2pledger.cli.records.record_read._PREDICTION_S_MAX", 0.1)
+        monkeypatch.setattr("p2pledger.sdk.record_access._PREDICTION_S_MAX", 0.1)
         ann.is_asked_for([OTHER_VISIT], "--home", ann.town.home(), expect=0)
         assert ann.logged() == [DENIED, "ALLOWED"] * 2
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.cli.governance import share_guard
+from p2pledger.client import share_guard
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.share_checks import judge_shares
 from p2pledger.execution.proposals import SeatsChange

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from p2pledger.cli.services.store_owners import GatewayOwner
 from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.store import store_location
+from p2pledger.hospital.store_owners import GatewayOwner
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.cli.common.node_survey import member_rows
 from p2pledger.client.doctor import CAUGHT_HEIGHTS, LAG_HEIGHTS, ConsortiumDiagnosis, DoctorFinding
 from p2pledger.client.links import Node
 from p2pledger.client.node_survey import NodeSurvey
 from p2pledger.engine.diagnosis import Check, Problem, ProblemKind, ValidatorHealth
+from p2pledger.hospital.diagnosis import member_rows
 from p2pledger.network.status_api import ConditionReply, Equivocation, MachineFacts, StatusReply, ValidatorStatus
 from p2pledger.primitives.ids import ChainId, Height, NodeId
 

@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.cli.services.store_owners import GatewayOwner
 from p2pledger.custodian.restore_comparison import is_uncompared
 from p2pledger.custodian.restore_losses import check_restore, tables_of
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service_folder import make_service_folder
 from p2pledger.custodian.store_checks import check_store
+from p2pledger.hospital.store_owners import GatewayOwner
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
 from p2pledger.store import admin

@@ -8,14 +8,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.cli.applications import medicine
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.identity import directory
 from p2pledger.health.medicines.contracts import PackReceive, PackShip, ProductRegister, UnitsCommission
 from p2pledger.health.medicines.stock import ShortHandle, pack_of
 from p2pledger.health.medicines.trade_keys import PERIOD_MS
-from p2pledger.medicines import client
+from p2pledger.medicines import client, trading
 from p2pledger.medicines.client import PackageNames, Trader, check, commission, is_with_us, new_trade_key
 from p2pledger.medicines.epcis.gs1 import Gs1Code, read_code
 from p2pledger.medicines.serial_lists import read_serials
@@ -140,7 +139,7 @@ class Desk(Connection):
 
 def test_other_nodes_hear_of_no_key_whose_it_is(trade: Trade, monkeypatch: pytest.MonkeyPatch) -> None:
     """The house asks its own node what it needs to know; through others only the trade key itself speaks."""
-    monkeypatch.setattr(medicine, "_names", lambda _: NAMES)
+    monkeypatch.setattr(trading, "package_names", lambda _: NAMES)
     new, others = opened(trade, "Corner"), ("other.example:1=Market",)
     trade.does(MAKER, PackShip(NAMES.pack(SSCC), account(new), False))
     desk = Desk(CommandContext("", "table"), None, others, None, None, trade=trade)
@@ -148,7 +147,7 @@ def test_other_nodes_hear_of_no_key_whose_it_is(trade: Trade, monkeypatch: pytes
     def receiving(pack: ShortHandle) -> Record:
         return PackReceive(pack, 1, ())
 
-    medicine._as_holder(desk, SSCC, receiving, is_receiver=True)
+    trading.submit_as_holder(desk, SSCC, receiving, is_receiver=True)
     assert desk.asked == [(CORNER.public, ()), (CORNER.public, ()), (new.public, others)]
 
 

@@ -15,7 +15,7 @@ from openapi_spec_validator import validate
 from starlette.applications import Starlette
 from trio.testing import MockClock
 
-from p2pledger.cli.services.network import describe_proposals
+from p2pledger.hospital.network_page import describe_proposals
 from p2pledger.portal.network.api import NetworkApi
 from p2pledger.portal.network.explorer import BACKFILL_BLOCKS, POLL_S, Explorer, NotFound
 from p2pledger.portal.network.model import Block, BlockDetail, Transaction

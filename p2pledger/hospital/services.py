@@ -6,29 +6,27 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from p2pledger.cli.common.connection import Connection
-from p2pledger.cli.services.adt import require_adt_library
-from p2pledger.cli.services.gateway import require_gateway_libraries
-from p2pledger.cli.services.scim import require_scim_libraries
-from p2pledger.cli.services.staff import staff_server
 from p2pledger.custodian.adt.settings import load_guards
 from p2pledger.custodian.daemon import failover_replicas_of, gateways_of, partner_keys
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.role_limits import RoleLimitTable
+from p2pledger.extras import require_adt_library, require_gateway_libraries, require_scim_libraries
 from p2pledger.hospital import derived
 from p2pledger.hospital.findings import watch_findings
 from p2pledger.hospital.naming import require_same_naming
+from p2pledger.hospital.staff_server import staff_server
 from p2pledger.node.config import Address, Config
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
+from p2pledger.sdk.connector import Connector
 from p2pledger.service.register import with_listing
 from p2pledger.service.runner import Serve, Service
 
 _log = structlog.get_logger()
 
 
-def check_sections(connection: Connection) -> None:
+def check_sections(connection: Connector) -> None:
     """Raise ConfigError for settings with which a service would refuse to start."""
     try:
         _check_sections(connection)
@@ -37,7 +35,7 @@ def check_sections(connection: Connection) -> None:
         raise ConfigError(str(error)) from error
 
 
-def _check_sections(connection: Connection) -> None:
+def _check_sections(connection: Connector) -> None:
     home = connection.home()
     config = home.config
     if config.adt != Config().adt:
@@ -95,7 +93,7 @@ def _check_portal(home: Home) -> None:
         PortalGateway(text.partition("=")[2])
 
 
-def further_services(connection: Connection, node: OwnNode, vault: Vault) -> dict[str, Serve]:
+def further_services(connection: Connector, node: OwnNode, vault: Vault) -> dict[str, Serve]:
     """Return the services that run in the vault service's process. All of them need the organisation's keys."""
     home, config = node.home, node.home.config
 

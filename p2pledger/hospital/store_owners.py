@@ -6,6 +6,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from p2pledger.extras import require_gateway_libraries
 from p2pledger.hospital.derived import own_gateway
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
@@ -98,8 +99,6 @@ class GatewayOwner(StoreOwner):
         return Store(location, self._staff_keys.store_keys())
 
     def import_old_files(self, location: Location) -> None:
-        from p2pledger.cli.services.gateway import require_gateway_libraries
-
         require_gateway_libraries()
         from p2pledger.gateway.old_files import import_old_files
 

@@ -1,8 +1,8 @@
 """Keep a proposal or a vote from losing a threshold key or one-time secrets, and say what a change waits for (G6)."""
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Callable, Sequence
 
-from p2pledger.cli.common.output import say
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.members import Membership
 from p2pledger.client.share_counts import members_of, secret_name, share_counts, who_is_missing
@@ -13,6 +13,9 @@ from p2pledger.health.threshold_key.contracts import threshold_of
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
+_log = logging.getLogger("p2pledger")
+
+
 _ASK_THEM = "Have them run 'p2pledger doctor' before this change takes effect"
 
 
@@ -21,7 +24,13 @@ def takes_shares_away(change: Change) -> bool:
     return isinstance(change, SeatsChange) and bool(change.leaving) and not change.gives_up_records
 
 
-async def guard_shares(ledger: LedgerClient, found: Membership, change: Change, lost: LostShares) -> None:
+async def guard_shares(
+    ledger: LedgerClient,
+    found: Membership,
+    change: Change,
+    lost: LostShares,
+    warn: Callable[[str], None] = _log.warning,
+) -> None:
     """Raise Unavailable if the chain would adopt a change that leaves too few shares. Otherwise say if it will wait.
 
     `lost` is what the chain itself waits for, which counts the validators that once received a share.
@@ -30,17 +39,19 @@ async def guard_shares(ledger: LedgerClient, found: Membership, change: Change, 
         return
     counted = await share_counts(ledger)
     if counted is None:
-        say(f"warning: this node's release cannot tell whether the other validators hold their key shares. {_ASK_THEM}")
+        warn(
+            f"warning: this node's release cannot tell whether the other validators hold their key shares. {_ASK_THEM}"
+        )
         return
     if presumed := {node for one in counted.counts for node in one.presumed}:
-        say(f"warning: {members_of(presumed, ledger)} cannot be asked whether they hold their key shares. {_ASK_THEM}")
+        warn(f"warning: {members_of(presumed, ledger)} cannot be asked whether they hold their key shares. {_ASK_THEM}")
     rules = found.present.rules
     for count in _short_of_shares(counted.counts, found, change):
         if bool(lost.records) if count.is_table else _waits_for_resharing(count, found, change, lost):
             continue  # The caller reports what the chain waits for.
         shortage = _shortage(count, found, change, ledger)
         if rules >= FROM_VERSION and not count.is_table:
-            say(f"the change waits, because {shortage}. {_remedy(count)}. Until then, keep the old validator running")
+            warn(f"the change waits, because {shortage}. {_remedy(count)}. Until then, keep the old validator running")
         else:
             raise Unavailable(f"this would lose records, because {shortage}. {_remedy(count)}; then try again")
 
@@ -53,13 +64,15 @@ def _waits_for_resharing(count: ShareCount, found: Membership, change: Change, l
     return is_held_back and len(staying) >= threshold_of(len(present.validators))
 
 
-async def shortages(ledger: LedgerClient, found: Membership) -> dict[int, str]:
+async def shortages(
+    ledger: LedgerClient, found: Membership, warn: Callable[[str], None] = _log.warning
+) -> dict[int, str]:
     """Describe, by proposal number, the shares of threshold keys that open proposals are waiting for."""
     risky = [one for one in found.open if takes_shares_away(one.change)]
     try:
         counted = await share_counts(ledger) if risky else None
     except Unavailable as error:
-        say(f"warning: the key shares were not counted: {error}")
+        warn(f"warning: the key shares were not counted: {error}")
         return {}
     keys = [] if counted is None else [count for count in counted.counts if not count.is_table]
     return {

@@ -8,15 +8,12 @@ from pathlib import Path
 import trio
 from msgspec import structs
 
-from p2pledger.cli.common.connection import Connection
-from p2pledger.cli.common.output import say
-from p2pledger.cli.records.vault import vault_address
-from p2pledger.cli.services.network import network_routes, operator_report
-from p2pledger.cli.services.staff import member_urls, staff_names
 from p2pledger.client.links import Node
 from p2pledger.client.validator_addresses import with_published_validators
 from p2pledger.hospital import derived
 from p2pledger.hospital.folders import read_portal_options
+from p2pledger.hospital.network_page import network_routes, operator_report
+from p2pledger.hospital.staff_server import staff_names
 from p2pledger.http.health import health_routes
 from p2pledger.http.outgoing import Outgoing
 from p2pledger.http.service import port_config, serve_http
@@ -28,6 +25,8 @@ from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.notices.relay import forwarding_route
 from p2pledger.portal.options import PORTAL_FILE, PortalOptions
 from p2pledger.portal.servers import PortalServers, origin_of
+from p2pledger.sdk.connector import Connector
+from p2pledger.sdk.lookups import member_urls, vault_address
 from p2pledger.sdk.node_locator import NodeText
 from p2pledger.service.register import Listing, with_listing
 from p2pledger.service.runner import OpsPort, Runner, Serve, Service, prepare_process
@@ -35,7 +34,7 @@ from p2pledger.service.runner import OpsPort, Runner, Serve, Service, prepare_pr
 _ADDRESSES_EVERY_S = 60.0
 
 
-def portal_settings(connection: Connection, folder: Path | None) -> tuple[Connection, PortalOptions, Path]:
+def portal_settings(connection: Connector, folder: Path | None) -> tuple[Connector, PortalOptions, Path]:
     """Return the portal's connection and options, and the folder at which their paths start. Raises ConfigError.
 
     Beside --genesis, the folder may be empty: the systemd unit names it also for a portal that has only flags.
@@ -57,7 +56,7 @@ def portal_settings(connection: Connection, folder: Path | None) -> tuple[Connec
 class PortalProcess:
     """A portal, with all its options."""
 
-    connection: Connection
+    connection: Connector
     options: PortalOptions
     folder: Path
     outgoing: Outgoing
@@ -112,7 +111,7 @@ class PortalProcess:
 
         return serve
 
-    def _nodes(self, connection: Connection) -> list[Node]:
+    def _nodes(self, connection: Connector) -> list[Node]:
         if not self.options.nodes or connection.node_texts != self.options.nodes:
             return list(connection.nodes())
         locator = connection.locator()
@@ -129,9 +128,9 @@ class PortalProcess:
         )
 
     def _announce(self, address: str, console: OperatorConsole | None) -> None:
-        say(f"patients: {address}/")
-        say(f"privacy officers: {address}/?officer")
+        self.connection.session.say(f"patients: {address}/")
+        self.connection.session.say(f"privacy officers: {address}/?officer")
         if console is not None:
-            say(f"operator: {address}/?operator#{console.secret}")
+            self.connection.session.say(f"operator: {address}/?operator#{console.secret}")
         if self.options.network:
-            say(f"network: {address}/?network")
+            self.connection.session.say(f"network: {address}/?network")

@@ -1,0 +1,30 @@
+"""The process of `p2pledger vault serve`: the vault service, and the services that run beside it."""
+
+from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, ServiceInstance, own_vault, serve_vault
+from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.service.database import open_tables
+from p2pledger.custodian.service.emergency_summaries import FoundLinks
+from p2pledger.hospital.merge_links import follow_links
+from p2pledger.hospital.services import further_services
+from p2pledger.sdk.connector import Connector
+from p2pledger.sdk.node_locator import own_node
+from p2pledger.service.runner import prepare_process
+
+
+def run_vault_service(connection: Connector, instance: ServiceInstance) -> None:
+    """Serve until SIGTERM or SIGINT. Only the instance without a name runs the further services."""
+    import gc
+
+    import trio
+
+    async def follow(pid: bytes) -> FoundLinks:
+        return await follow_links(home, open_tables(home, wallet.custodian), node.account, pid, node.now_ms())
+
+    home, wallet = connection.home(), connection.organisation()
+    prepare_process(home.config.node.log_level, home.config.node.log_format)
+    node = OwnNode(home, lambda: own_node(home), wallet.account)
+    ours = own_vault(home, wallet.custodian, patience_s=INDEXING_PATIENCE_S)
+    further = {} if instance.name else further_services(connection, node, ours)
+    gc.freeze()  # Listing a long chart makes many objects without cycles, and each collection would scan all modules.
+    gc.set_threshold(10_000)
+    trio.run(serve_vault, home, ours, node, instance, further, follow)
