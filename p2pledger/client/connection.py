@@ -4,16 +4,17 @@ import itertools
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import cache
+from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
-from p2pledger.health_wire.api import Question, Reply
-from p2pledger.health_wire.feed_api import Subscribe
 from p2pledger.network.connection import STREAM_ENDS, AccountMultiplexer, authenticated
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.ledger_api import Failure, SubmitMany
+from p2pledger.network.lines_api import GetLineStatus, LineStatusReply
 from p2pledger.network.outbox import Outbox
+from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives import limits
@@ -21,6 +22,10 @@ from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
+
+if TYPE_CHECKING:
+    from p2pledger.health_wire.api import Question, Reply
+    from p2pledger.health_wire.feed_api import Subscribe
 
 _PING_S = 30.0
 _OUT_BYTES_MAX = 16 * limits.CLIENT_FRAME_BYTES_MAX
@@ -75,13 +80,14 @@ class ClientConnection:
         self._waiting: dict[int, _Call] = {}
         self._streams: dict[int, trio.MemorySendChannel[Reply]] = {}
         self._ended: str | None = None
+        self._shape = _status_shape
 
     @property
     def is_open(self) -> bool:
         """Whether the connection can still carry calls."""
         return self._ended is None
 
-    async def call(self, request: Question, account: SigningKey | None = None) -> Reply:
+    async def call(self, request: "Question", account: SigningKey | None = None) -> "Reply":
         """Send a request and return its reply, which may be a Failure. Raises Unavailable or InvalidInput.
 
         The request's id is assigned here. With `account`, the request is made on behalf of that account, which nodes of
@@ -97,10 +103,12 @@ class ClientConnection:
             raise Unavailable(f"the connection to the node broke: {self._ended}")
         return call.reply
 
-    def _send(self, request: Question | Subscribe | SubmitMany, account: SigningKey | None = None) -> int:
+    def _send(self, request: "Question | Subscribe | SubmitMany", account: SigningKey | None = None) -> int:
         """Assign the request an id, queue it, and return the id. Raises Unavailable or InvalidInput."""
         if self._ended is not None:
             raise Unavailable(f"no connection to the node: {self._ended}")
+        if not isinstance(request, (GetStatus, GetCondition, GetLineStatus)):
+            self._shape = _reply_shape
         number = next(self._ids)
         body = encode(msgspec.structs.replace(request, id=number))
         account = account or self.default_account
@@ -117,8 +125,8 @@ class ClientConnection:
 
     @contextmanager
     def subscribe(
-        self, request: Subscribe | SubmitMany, account: SigningKey | None = None
-    ) -> Iterator[trio.MemoryReceiveChannel[Reply]]:
+        self, request: "Subscribe | SubmitMany", account: SigningKey | None = None
+    ) -> "Iterator[trio.MemoryReceiveChannel[Reply]]":
         """Send a request that has many replies, and yield a channel of them. Raises Unavailable or InvalidInput.
 
         The channel closes when the connection does, and `ended` then says why. A SubmitMany can be made on behalf of
@@ -127,7 +135,7 @@ class ClientConnection:
         Nothing more is read from the node until each reply has been received, so give a feed its own connection.
         """
         number = self._send(request, account)
-        replies, received = trio.open_memory_channel[Reply](0)
+        replies, received = trio.open_memory_channel["Reply"](0)
         self._streams[number] = replies
         try:
             yield received
@@ -160,12 +168,12 @@ class ClientConnection:
         try:
             while data := await stream.receive_some(_RECEIVE_BYTES):
                 for body in decoder.feed(bytes(data)):
-                    await self._deliver(decode(_reply_shape(), body, limits.CLIENT_REPLY_BYTES_MAX))
+                    await self._deliver(decode(self._shape(), body, limits.CLIENT_REPLY_BYTES_MAX))
             self._end("closed by the node")
         except (*STREAM_ENDS, InvalidInput) as error:
             self._end(tls_reason(error))
 
-    async def _deliver(self, reply: Reply) -> None:
+    async def _deliver(self, reply: "Reply") -> None:
         if reply.id == 0:  # the node's reason for ending the session
             self.is_misunderstood = isinstance(reply, Failure) and reply.code == Code.E_FORMAT
             self._end(f"the node ended it: {reply.detail if isinstance(reply, Failure) else 'no reason given'}")
@@ -190,5 +198,13 @@ class _Call:
 
 
 @cache
-def _reply_shape() -> Shape[Reply]:
+def _status_shape() -> "Shape[Reply]":
+    """Return the replies about a node's status. A connection that asks nothing else needs no health application."""
+    return Shape(Failure | StatusReply | ConditionReply | LineStatusReply)
+
+
+@cache
+def _reply_shape() -> "Shape[Reply]":
+    from p2pledger.health_wire.api import Reply
+
     return Shape(Reply)

@@ -11,7 +11,6 @@ from typing import TypeVar
 
 import trio
 
-from p2pledger import rules
 from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.connection import ClientConnection
@@ -76,6 +75,8 @@ class Epochs:
 
     def can(self, operation: type[Record]) -> bool:
         """Return whether the newest known protocol version supports this operation."""
+        from p2pledger import rules  # This loads the whole health application.
+
         return rules.have(self.charters.newest.rules, operation)
 
     def reaches(self, anchor: Anchor) -> bool:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from time import time
 
-import trio
 from msgspec.structs import replace
 
 from p2pledger import rules
@@ -21,7 +20,7 @@ from p2pledger.client.call_trials import CallTrials
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.export import export_from_reply, write_export
 from p2pledger.client.guardian_status import GuardianStatus, decode_guardian_status
-from p2pledger.client.links import Links, Node, named, require_trio
+from p2pledger.client.links import Links, Node, open_links, require_trio
 from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice, ShareReplies, ask_all
@@ -71,7 +70,6 @@ from p2pledger.health_wire.api import (
 from p2pledger.health_wire.dry_run_api import JudgeAccess
 from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
 from p2pledger.moved import names_of
-from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
@@ -113,16 +111,8 @@ async def open_ledger(
     """
     require_trio("open_ledger")
     patience = patience or ClientTimeouts()
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        links = Links(nursery, founding.chain, named(nodes, founding), account, transport, patience.idle_s)
-        try:
-            yield LedgerClient(founding, links, account, patience, now_s, epochs)
-        except Exception as error:  # a nursery would wrap it into a group
-            failure = error
-        nursery.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
+    async with open_links(founding, nodes, account, transport, patience.idle_s) as links:
+        yield LedgerClient(founding, links, account, patience, now_s, epochs)
 
 
 class LedgerClient(Submitter):
@@ -190,19 +180,6 @@ class LedgerClient(Submitter):
         """
         return await self.ask_agreed(GetGuardians(_ID, pid, salt, recovery), GuardiansReply, decode_guardian_status)
 
-    async def status(self, node: Node | None = None) -> StatusReply:
-        """Return the status of `node`, or of the first node that replies. The reply is not verified."""
-        if node is not None:
-            return await self.ask_one(node, GetStatus(_ID), StatusReply)
-        return await self.ask_unverified(GetStatus(_ID), StatusReply)
-
-    async def condition(self, node: Node) -> ConditionReply | None:
-        """Return a node's self-diagnosis, or None if the node fails or does not support it (release 0.1.0)."""
-        try:
-            return await self.ask_one(node, GetCondition(_ID), ConditionReply)
-        except (*FAULTS, Rejected):
-            return None
-
     async def block(self, height: int = 0) -> BlockReply:
         """Return the committed block at `height`, or the newest for 0. The reply is not verified."""
         return await self.ask_unverified(GetBlock(_ID, Height(height)), BlockReply)
@@ -260,16 +237,6 @@ class LedgerClient(Submitter):
         """
         reply = await self.ask_unverified(GetReviews(_ID), ReviewsReply)
         return [decode_emergency_access(data) for data in reply.uses]
-
-    @property
-    def has_connected(self) -> bool:
-        """Whether this client has reached any node. If not, it has sent no request."""
-        return self._links.has_connected
-
-    @property
-    def unreachable(self) -> frozenset[Node]:
-        """The listed nodes that did not accept the last connection."""
-        return self._links.unreachable
 
     @property
     def share_nodes(self) -> tuple[Node, ...]:

@@ -4,10 +4,9 @@ from collections.abc import Callable, Collection
 
 import trio
 
-from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
 from p2pledger.client.plurals import counted
-from p2pledger.client.requests import FAULTS
+from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -23,10 +22,10 @@ def knows_line_requests(status: StatusReply) -> bool:
     return not status.version.startswith(_RELEASES_BEFORE)
 
 
-async def line_status(ledger: LedgerClient, node: Node | None = None) -> LineStatusReply | None:
+async def line_status(ledger: Asker, node: Node | None = None) -> LineStatusReply | None:
     """Return what this node, or the first that answers, says about the lines. None if it cannot say.
 
-    Raises as `LedgerClient.status` does.
+    Raises as `Asker.status` does.
     """
     if ledger.founding.application:
         return None
@@ -42,7 +41,7 @@ async def line_status(ledger: LedgerClient, node: Node | None = None) -> LineSta
         return None
 
 
-async def reported_lines(ledger: LedgerClient, node: Node, status: StatusReply) -> LineStatusReply | None:
+async def reported_lines(ledger: Asker, node: Node, status: StatusReply) -> LineStatusReply | None:
     """Like `line_status`, for a table: None also if the node fails, or keeps its lines in the state."""
     if ledger.founding.application or not knows_line_requests(status):
         return None
@@ -100,7 +99,7 @@ def objection_to_wiping(status: LineStatusReply, leaving: Collection[bytes]) -> 
 
 
 async def settled_objection(
-    ledger: LedgerClient,
+    ledger: Asker,
     leaving: Collection[bytes],
     judge: Callable[[LineStatusReply, Collection[bytes]], str | None] = objection,
 ) -> tuple[LineStatusReply | None, str]:
@@ -117,7 +116,7 @@ async def settled_objection(
         await trio.sleep(0.25)
 
 
-async def require_other_copies(ledger: LedgerClient, leaving: Collection[bytes]) -> str:
+async def require_other_copies(ledger: Asker, leaving: Collection[bytes]) -> str:
     """Raise Unavailable unless these nodes can stop being validators without a risk to the logs. Return any warning.
 
     A node that does not answer may be lost already. It must be possible to replace it, so it only causes a warning.

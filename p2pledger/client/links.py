@@ -2,20 +2,24 @@
 
 import math
 from collections import deque
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
 import trio
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.sessions import Sessions
-from p2pledger.health_wire.api import Question, Reply, SubmitMany
+from p2pledger.network.ledger_api import SubmitMany
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, NodeId
+
+if TYPE_CHECKING:
+    from p2pledger.health_wire.api import Question, Reply
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +50,27 @@ def require_trio(function: str) -> None:
             f"{function} runs only under trio. Under asyncio, use p2pledger.aio.connect(), and in blocking code "
             "p2pledger.connect()"
         )
+
+
+@asynccontextmanager
+async def open_links(
+    founding: VerifiedGenesis,
+    nodes: Sequence[Node],
+    account: SigningKey,
+    transport: Transport = TLS_OVER_TCP,
+    idle_s: float = math.inf,
+) -> "AsyncIterator[Links]":
+    """Connect to nodes on demand while the block lasts. Exceptions from the block propagate unwrapped."""
+    failure: Exception | None = None
+    async with trio.open_nursery() as nursery:
+        links = Links(nursery, founding.chain, named(nodes, founding), account, transport, idle_s)
+        try:
+            yield links
+        except Exception as error:  # a nursery would wrap it into a group
+            failure = error
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
 
 
 class Links:
@@ -136,13 +161,13 @@ class Links:
         assert set(nodes) == set(self._sessions.nodes), "only the order can change"
         self._sessions.nodes, self._sessions.first = tuple(nodes), 0
 
-    async def call(self, node: Node, request: Question) -> Reply:
+    async def call(self, node: Node, request: "Question") -> "Reply":
         """Send a request to a node and return its reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
         return await self._sessions.call(node, request, self._account)
 
     def submit_many(
         self, node: Node, request: SubmitMany
-    ) -> AbstractAsyncContextManager[trio.MemoryReceiveChannel[Reply]]:
+    ) -> "AbstractAsyncContextManager[trio.MemoryReceiveChannel[Reply]]":
         """Submit transactions and provide a channel of replies, which ends early if the connection breaks.
 
         Read the replies as they arrive. Raises the same errors as `call`.

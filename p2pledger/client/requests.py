@@ -7,7 +7,7 @@ module decides which node to try next, how long to wait, and when to accept a re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
@@ -15,11 +15,15 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node, NodesInTurn
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.health_wire.api import Failure, Question, Reply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
+from p2pledger.network.ledger_api import Failure
+from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+
+if TYPE_CHECKING:
+    from p2pledger.health_wire.api import Question, Reply
 
 R = TypeVar("R")
 A = TypeVar("A")
@@ -115,6 +119,16 @@ class Asker:
         """All known nodes, starting with the preferred one."""
         return tuple(self._links.in_order())
 
+    @property
+    def has_connected(self) -> bool:
+        """Whether this client has reached any node. If not, it has sent no request."""
+        return self._links.has_connected
+
+    @property
+    def unreachable(self) -> frozenset[Node]:
+        """The listed nodes that did not accept the last connection."""
+        return self._links.unreachable
+
     def in_turn(self) -> NodesInTurn:
         """Iterate over the nodes with `async for`, leaving those that do not accept a connection for last."""
         return NodesInTurn(self._links, self._patience.head_start_s)
@@ -123,14 +137,14 @@ class Asker:
         """Try the same nodes in this order from now on, for all accounts that share this client's connections."""
         self._links.reorder(nodes)
 
-    async def ask_one(self, node: Node, request: Question, kind: type[R]) -> R:
+    async def ask_one(self, node: Node, request: "Question", kind: type[R]) -> R:
         """Return one node's reply, of type `kind`, without verifying it. Raises Rejected or another of `FAULTS`."""
         with trio.move_on_after(self._patience.silence_s):
             return await self.ask_with_retry(node, request, kind)
         self._links.demote(node)  # Later requests should not wait for it again.
         raise trio.TooSlowError
 
-    async def ask_once(self, node: Node, request: Question) -> Reply:
+    async def ask_once(self, node: Node, request: "Question") -> "Reply":
         """Return one node's unverified reply, even if it is a Failure. Raises one of `FAULTS`."""
         with trio.fail_after(self._patience.silence_s):
             return await self._links.call(node, request)
@@ -159,15 +173,28 @@ class Asker:
             if len(answered) == needed:
                 return
 
-    async def ask_unverified(self, request: Question, kind: type[R]) -> R:
+    async def ask_unverified(self, request: "Question", kind: type[R]) -> R:
         """Send a request and return the first reply, without verifying it."""
         return await self.ask(request, kind, _as_it_is)
+
+    async def status(self, node: Node | None = None) -> StatusReply:
+        """Return the status of `node`, or of the first node that replies. The reply is not verified."""
+        if node is not None:
+            return await self.ask_one(node, GetStatus(0), StatusReply)
+        return await self.ask_unverified(GetStatus(0), StatusReply)
+
+    async def condition(self, node: Node) -> ConditionReply | None:
+        """Return a node's self-diagnosis, or None if the node fails or does not support it (release 0.1.0)."""
+        try:
+            return await self.ask_one(node, GetCondition(0), ConditionReply)
+        except (*FAULTS, Rejected):
+            return None
 
     def objections(self) -> NodeErrors:
         """Return an empty `NodeErrors`, to collect the nodes' errors for a new request."""
         return NodeErrors(self.nodes, self.epochs.faulty_max)
 
-    async def ask(self, request: Question, kind: type[R], check: Callable[[R], A]) -> A:
+    async def ask(self, request: "Question", kind: type[R], check: Callable[[R], A]) -> A:
         """Try the nodes in turn, and return the result of `check` for the first reply that passes it.
 
         Raises Rejected if enough nodes reject the request, or else an error that combines all the failures.
@@ -182,7 +209,7 @@ class Asker:
                 raise objections.refusal
         raise objections.failure
 
-    async def ask_agreed(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
+    async def ask_agreed(self, request: "Question", kind: type[R], read: Callable[[R], A]) -> A:
         """Return the value of `read(reply)` on which f + 1 nodes (or all, if there are fewer) agree.
 
         Raises Rejected if no value has enough agreement, but that many nodes reject the request with the same code, or
@@ -211,7 +238,7 @@ class Asker:
         said = "; ".join(reason(*one) for one in failures) or told
         raise Unavailable(f"fewer than {needed} nodes gave the same answer to account {self.account.hex()}; {said}")
 
-    async def ask_with_retry(self, node: Node, request: Question, kind: type[R]) -> R:
+    async def ask_with_retry(self, node: Node, request: "Question", kind: type[R]) -> R:
         """Send a request to one node, with exponential backoff while it is busy. Raises Busy if time runs out."""
         wait_s = self._patience.busy_first_s
         while True:
@@ -223,7 +250,7 @@ class Asker:
             await trio.sleep(wait_s)
             wait_s = min(2 * wait_s, self._patience.busy_most_s)
 
-    async def _answer(self, node: Node, request: Question, kind: type[R]) -> R:
+    async def _answer(self, node: Node, request: "Question", kind: type[R]) -> R:
         """Send a request once. Raises Busy, Rejected (for any other failure reply), Unavailable or PeerFault."""
         reply: Reply = await self._links.call(node, request)
         if isinstance(reply, Failure):
@@ -241,15 +268,15 @@ class Asker:
         """Call `update_epochs`. This is its former name."""
         await self.update_epochs()
 
-    async def told(self, request: Question, kind: type[R]) -> R:
+    async def told(self, request: "Question", kind: type[R]) -> R:
         """Call `ask_unverified`. This is its former name."""
         return await self.ask_unverified(request, kind)
 
-    async def alike(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
+    async def alike(self, request: "Question", kind: type[R], read: Callable[[R], A]) -> A:
         """Call `ask_agreed`. This is its former name."""
         return await self.ask_agreed(request, kind, read)
 
-    async def patiently(self, node: Node, request: Question, kind: type[R]) -> R:
+    async def patiently(self, node: Node, request: "Question", kind: type[R]) -> R:
         """Call `ask_with_retry`. This is its former name."""
         return await self.ask_with_retry(node, request, kind)
 

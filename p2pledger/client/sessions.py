@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from p2pledger.client.connection import ClientConnection, connect
-from p2pledger.health_wire.api import GetAccount, Question, Reply, SubmitMany
 from p2pledger.network.connection import AccountSessionsFull
+from p2pledger.network.ledger_api import GetAccount, SubmitMany
 from p2pledger.network.transport import Transport
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable
@@ -26,6 +26,7 @@ from p2pledger.primitives.ids import ChainId, NodeId
 
 if TYPE_CHECKING:
     from p2pledger.client.links import Node
+    from p2pledger.health_wire.api import Question, Reply
 
 _CALLS_MAX = 192
 """Concurrent calls on one connection before another is opened. Nodes stop reading at 256."""
@@ -98,7 +99,7 @@ class Sessions:
             self.unreachable[node] = trio.current_time()
         return False
 
-    async def call(self, node: "Node", request: Question, account: SigningKey) -> Reply:
+    async def call(self, node: "Node", request: "Question", account: SigningKey) -> "Reply":
         """Send a request as `account` and return the reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
         if self._is_shared(node, account):
             async with self._session(node, self._account) as connection:
@@ -117,7 +118,7 @@ class Sessions:
     @asynccontextmanager
     async def submit_many(
         self, node: "Node", request: SubmitMany, account: SigningKey
-    ) -> AsyncIterator[trio.MemoryReceiveChannel[Reply]]:
+    ) -> "AsyncIterator[trio.MemoryReceiveChannel[Reply]]":
         """Submit transactions and yield a channel of replies, which ends early if the connection breaks."""
         if self._is_shared(node, account) and node.key not in self._understood:
             await self.call(node, GetAccount(0), account)  # finds out whether the node supports sharing

@@ -14,7 +14,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
-import structlog
 import trio
 
 from p2pledger.network.streams import FastTlsStream, TcpListener, TcpStream
@@ -32,8 +31,6 @@ from p2pledger.network.tls import (
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId
-
-_log = structlog.get_logger(__name__)
 
 Proof = TypeVar("Proof")
 IsExpected = Callable[[NodeId], bool]
@@ -201,7 +198,9 @@ async def _listeners_at(host: str, port: int) -> list[trio.SocketListener]:
         if absent is not None:
             if not listeners:
                 raise absent
-            _log.warning("address_left_out", host=host, reason=absent.strerror)
+            import structlog  # It is slow to import, and clients never get here.
+
+            structlog.get_logger(__name__).warning("address_left_out", host=host, reason=absent.strerror)
         opened.pop_all()
     return listeners
 

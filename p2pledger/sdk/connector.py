@@ -10,7 +10,7 @@ Every command imports this module, so it imports the rest only when needed.
 import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
     from p2pledger.client.organisations import AllMembers, KeyedMember, LaterMember
+    from p2pledger.client.requests import Asker
     from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
     from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet, WalletFile
 
 T = TypeVar("T")
+C = TypeVar("C", bound="Asker")
+_Open = Callable[[Sequence["Node"], "SigningKey"], AbstractAsyncContextManager[C]]
+_OpenAs = Callable[["SigningKey"], AbstractAsyncContextManager[C]]
 NODE_FORM = "HOST:PORT=NODE"
 _TIME_S_MAX = 2.0
 """How long to wait for optional information from the nodes, such as the ledger's time, before doing without it."""
@@ -298,7 +302,7 @@ class Connector:
 
     def signer(self) -> "SigningKey":
         """Return the person's key if there is a wallet, otherwise the organisation's account key."""
-        return self.organisation().account if self.wallet_file is None else self.persona().signing
+        return self._account(self.home()) if self.wallet_file is None else self.persona().signing
 
     def anybody(self) -> "SigningKey":
         """Return a key for reading public data: the wallet's or the organisation's key, or else a throwaway key."""
@@ -306,9 +310,11 @@ class Connector:
 
         from p2pledger.primitives.crypto import SigningKey
 
-        if self.wallet_file is None and (not self.session.home.is_dir() or self.home().organisation_keys is None):
-            return SigningKey(secrets.token_bytes(32))
-        return self.signer()
+        if self.wallet_file is not None:
+            return self.signer()
+        if self.session.home.is_dir() and (home := self.home()).organisation_keys is not None:
+            return self._account(home)
+        return SigningKey(secrets.token_bytes(32))
 
     # Requests
 
@@ -340,9 +346,22 @@ class Connector:
 
         A person needs several clients, because they have a different key at each organisation.
         """
-        nodes, opened = self.nodes(), list["LedgerClient"]()
+        return self._ask(self.locator().opened, work)
+
+    def ask_status(self, work: "Callable[[Asker], Awaitable[T]]") -> T:
+        """Run `work` like `ask`, as `anybody`, with a client that starts quickly because it can only send requests."""
+        account = self.anybody()
+
+        async def alone(open_as: "_OpenAs[Asker]") -> T:
+            async with open_as(account) as asker:
+                return await work(asker)
+
+        return self._ask(self.locator().opened_for_status, alone)
+
+    def _ask(self, open_at: _Open[C], work: Callable[[_OpenAs[C]], Awaitable[T]]) -> T:
+        nodes, opened = self.nodes(), list[C]()
         try:
-            return self._run(work, nodes, opened)
+            return self._run(open_at, work, nodes, opened)
         except (PeerFault, Unavailable) as error:
             has_connected = any(ledger.has_connected for ledger in opened)
             if has_connected or not (opened and self.node_texts):
@@ -353,17 +372,17 @@ class Connector:
             self.locator().try_refresh(math.inf)
             if self.nodes() == nodes:
                 raise
-        return self._run(work, self.nodes(), opened)
+        return self._run(open_at, work, self.nodes(), opened)
 
-    def _run(self, work: "Callable[[OpenAs], Awaitable[T]]", nodes: "list[Node]", opened: "list[LedgerClient]") -> T:
+    def _run(
+        self, open_at: _Open[C], work: Callable[[_OpenAs[C]], Awaitable[T]], nodes: "list[Node]", opened: list[C]
+    ) -> T:
         """Run `work` at these nodes, and add each client that it opens to `opened`."""
         import trio
 
-        locator = self.locator()
-
         @asynccontextmanager
-        async def open_as(account: "SigningKey") -> "AsyncIterator[LedgerClient]":
-            async with locator.opened(nodes, account) as ledger:
+        async def open_as(account: "SigningKey") -> AsyncIterator[C]:
+            async with open_at(nodes, account) as ledger:
                 opened.append(ledger)
                 yield ledger
 

@@ -12,24 +12,25 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
 from p2pledger.chain.address_book import AddressBook
 from p2pledger.chain.genesis import VerifiedGenesis
-from p2pledger.client.discovery import fetch_address_book, presented_keys, with_certificates
 from p2pledger.client.epochs import Epochs
-from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.links import Node
-from p2pledger.client.requests import FAULTS
-from p2pledger.client.validator_addresses import may_dial, unlisted_validators
+from p2pledger.client.links import Node, open_links
+from p2pledger.client.requests import FAULTS, Asker
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unreachable
 from p2pledger.primitives.ids import NodeId
 from p2pledger.storage.address_book import read_address_book, update_address_book
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
 
 T = TypeVar("T")
 
@@ -114,14 +115,22 @@ class NodeLocator:
         self._unreachable: set[Node] = set()
 
     @asynccontextmanager
-    async def opened(self, nodes: Sequence[Node], account: SigningKey) -> AsyncIterator[LedgerClient]:
+    async def opened(self, nodes: Sequence[Node], account: SigningKey) -> "AsyncIterator[LedgerClient]":
         """Open a client. A command opens several, and only the first should wait for a node that is down."""
+        from p2pledger.client.ledger import open_ledger
+
         epochs, nodes = self._epochs, sorted(nodes, key=self._unreachable.__contains__)
         async with open_ledger(epochs.charters.founding, nodes, account, now_s=self._now_s, epochs=epochs) as ledger:
             try:
                 yield ledger
             finally:
                 self._unreachable |= ledger.unreachable
+
+    @asynccontextmanager
+    async def opened_for_status(self, nodes: Sequence[Node], account: SigningKey) -> AsyncIterator[Asker]:
+        """Open a client that can only send requests, and so does not load the health application."""
+        async with open_links(self.founding, sorted(nodes, key=self._unreachable.__contains__), account) as links:
+            yield Asker(self.founding, links, account, ClientTimeouts(), self._epochs)
 
     @property
     def book(self) -> AddressBook:
@@ -146,6 +155,8 @@ class NodeLocator:
 
         Raises InvalidInput, or Unreachable if the nodes must be asked and none answers.
         """
+        from p2pledger.client.validator_addresses import unlisted_validators
+
         if not self._texts:
             return [self._own()]
         if all(text.who for text in self._texts) and not self._are_all_down:
@@ -203,16 +214,20 @@ class NodeLocator:
 
     def refresh(self) -> None:
         """Fetch the address book, unless this command already has. Raises Unreachable or another of `FAULTS`."""
+        from p2pledger.client.discovery import fetch_address_book
+
         if not self._is_fresh:
             self._keep(self._ask(fetch_address_book))
 
     def try_refresh(self, timeout_s: float = _OPTIONAL_S) -> None:
         """Fetch the address book if a node answers in time, and otherwise go on with the cached one."""
+        from p2pledger.client.discovery import fetch_address_book
+
         if not self._is_fresh:
             with suppress(*FAULTS, ConfigError):
                 self._keep(self._ask(fetch_address_book, timeout_s=timeout_s))
 
-    def ask_responsive(self, work: Callable[[LedgerClient], Awaitable[T]]) -> T | None:
+    def ask_responsive(self, work: "Callable[[LedgerClient], Awaitable[T]]") -> T | None:
         """Run `work`, which must verify what it reads, at the nodes that answer at once. Return None if that fails."""
         with suppress(*FAULTS):
             return self._ask(work, timeout_s=_OPTIONAL_S)
@@ -220,6 +235,8 @@ class NodeLocator:
 
     def book_for_node(self) -> AddressBook:
         """Fetch the address book with the certificates that a new node needs. Raises like `refresh`."""
+        from p2pledger.client.discovery import with_certificates
+
         self.refresh()
         return self._ask(lambda ledger: with_certificates(ledger, self.book))
 
@@ -231,7 +248,7 @@ class NodeLocator:
                 update_address_book(self._file, self._epochs.charters.founding, self._book)
 
     def _ask(
-        self, work: Callable[[LedgerClient], Awaitable[T]], nodes: Sequence[Node] = (), timeout_s: float = math.inf
+        self, work: "Callable[[LedgerClient], Awaitable[T]]", nodes: Sequence[Node] = (), timeout_s: float = math.inf
     ) -> T:
         """Run `work` with a throwaway account, at `nodes` or else at whichever nodes answer.
 
@@ -252,6 +269,8 @@ class NodeLocator:
 
         The validators in the cached address book are included, because a given node may be down or cut off.
         """
+        from p2pledger.client.discovery import presented_keys
+
         if not self._texts:
             return [self._own()]
         given, cached = [text.address for text in self._texts], self._cached_validators()
@@ -269,6 +288,8 @@ class NodeLocator:
 
     def _cached_validators(self) -> list[Node]:
         """Return the validators at their published addresses. Other organisations' nodes may lag or be gone."""
+        from p2pledger.client.validator_addresses import may_dial
+
         validators, hosts = self._epochs.charters.newest.validators, [text.address.host for text in self._texts]
         return [
             Node(at.host, at.port, one.node, one.name)

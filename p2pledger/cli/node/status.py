@@ -8,12 +8,15 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Unreachable
+import atexit
+import gc
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.requests import Asker
     from p2pledger.engine.diagnosis import ValidatorHealth
     from p2pledger.network.lines_api import LineStatusReply
     from p2pledger.network.status_api import (
@@ -36,10 +39,18 @@ def status(connection: Connection, shows_all: bool) -> None:
       p2pledger status
       p2pledger status --all --output json
     """
+    _skip_garbage_collection()
     if shows_all:
         _show_all(connection)
     else:
         _show_one(connection)
+
+
+def _skip_garbage_collection() -> None:
+    """Save the time of scanning all modules, now and at exit. The command is short, and leaves no file to flush."""
+    gc.disable()
+    click.get_current_context().call_on_close(gc.enable)
+    atexit.register(gc.freeze)
 
 
 def _show_all(connection: Connection) -> None:
@@ -59,13 +70,13 @@ def _show_one(connection: Connection) -> None:
 
     from p2pledger.client.line_copies import line_columns, reported_lines, summary
 
-    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, ConditionReply | None, LineStatusReply | None]":
+    async def work(ledger: "Asker") -> "tuple[StatusReply, ConditionReply | None, LineStatusReply | None]":
         found = await ledger.status()
         asked = next((node for node in ledger.nodes if node.key == found.node), ledger.nodes[0])
         condition = await ledger.condition(asked)
         return found, condition, await reported_lines(ledger, asked, found)
 
-    found, condition, lines = connection.ask(connection.anybody(), work)
+    found, condition, lines = connection.ask_status(work)
     session = connection.session
     seen = {} if condition is None else {bytes(one.node): one for one in condition.validators}
     troubles = () if condition is None else condition.troubles
