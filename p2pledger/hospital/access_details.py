@@ -1,5 +1,7 @@
 """Fetch what a custodian's gateways have recorded about accesses, from its vault service or its database."""
 
+import trio
+
 from p2pledger.audit.access_details import latest
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.access_details import AccessDetails
@@ -23,8 +25,6 @@ def fetch_gaps(connection: Connector, pid: bytes, vault: str | None) -> tuple[De
 
 
 def _ask_for_gaps(connection: Connector, pid: bytes, vault: str) -> tuple[DetailGap, ...]:
-    import trio
-
     address, key, chain = vault_address(connection, vault), connection.persona().signing, connection.founding().chain
 
     async def ask() -> GapsReply:
@@ -45,8 +45,6 @@ def fetch_details(connection: Connector, pid: bytes, vault: str | None) -> list[
 
 def stored_details(connection: Connector, pid: bytes, vault: str | None) -> list[AccessDetail]:
     """Return the details like `fetch_details`, including those that a later one has replaced."""
-    import trio
-
     if vault is not None:
         return trio.run(_ask, connection, pid, vault)
     if connection.wallet_file is not None or not office_location(connection.home()).exists():
@@ -55,8 +53,6 @@ def stored_details(connection: Connector, pid: bytes, vault: str | None) -> list
 
 
 async def _ask(connection: Connector, pid: bytes, vault: str) -> list[AccessDetail]:
-    import trio
-
     address, persona, chain = vault_address(connection, vault), connection.persona(), connection.founding().chain
     found: list[AccessDetail] | P2PLedgerError
     async with trio.open_nursery() as nursery:

@@ -194,11 +194,12 @@ class Desk:
         return persona
 
     def _setup(self, needed_for: str) -> "GatewaySetup":
-        from p2pledger.gateway.setup_loader import load_gateway_setup
         from p2pledger.hospital.derived import own_gateway
 
         if (folder := self.gateway or own_gateway(self.connection.home())) is None:
             raise InvalidInput(f"{needed_for} needs the gateway's folder: add --gateway FOLDER")
+        from p2pledger.gateway.setup_loader import load_gateway_setup
+
         setup = load_gateway_setup(self.connection.session, folder)
         if setup.card.organisation != self.connection.home().card.organisation:
             raise InvalidInput(f"{folder} is a gateway of {setup.card.name}, not of this home's organisation")

@@ -4,6 +4,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
+import trio
+
 from p2pledger.client.discovery import presented_keys
 from p2pledger.client.doctor import ConsortiumDiagnosis
 from p2pledger.client.ledger import LedgerClient, open_ledger
@@ -25,8 +27,6 @@ def diagnose(connection: Connector, show: Shown, rounds: int | None = 1, every_s
 
     Do this `rounds` times, or until interrupted if `rounds` is None, pausing for `every_s` in between.
     """
-    import trio
-
     home = connection.home() if connection.genesis_file is None else None
     nodes, failure = _nodes(connection, home)
     founding, epochs, account = connection.founding(), connection.epochs(), connection.anybody()
@@ -67,8 +67,6 @@ def _nodes(connection: Connector, home: Home | None) -> tuple[list[Node], list[N
 
 async def _substitutes(connection: Connector, home: Home, nodes: list[Node]) -> list[Node]:
     """Return the other validators that answer at a published address, if none of `nodes` answers."""
-    import trio
-
     book, validators = connection.locator().book, connection.epochs().charters.newest.validators
     known = {home.node, *(node.key for node in nodes)}
     others = [

@@ -1,5 +1,9 @@
 """The process of `p2pledger vault serve`: the vault service, and the services that run beside it."""
 
+import gc
+
+import trio
+
 from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, ServiceInstance, own_vault, serve_vault
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.service.database import open_tables
@@ -13,9 +17,6 @@ from p2pledger.service.runner import prepare_process
 
 def run_vault_service(connection: Connector, instance: ServiceInstance) -> None:
     """Serve until SIGTERM or SIGINT. Only the instance without a name runs the further services."""
-    import gc
-
-    import trio
 
     async def follow(pid: bytes) -> FoundLinks:
         return await follow_links(home, open_tables(home, wallet.custodian), node.account, pid, node.now_ms())

@@ -1,5 +1,6 @@
 """Look up members, their keys and their services' addresses, in the genesis or else on the chain."""
 
+import secrets
 from collections.abc import Sequence
 
 from p2pledger.chain.genesis import Card
@@ -40,7 +41,6 @@ def member_urls(connection: Connector, option: str, texts: Sequence[str]) -> dic
 
 def all_members(connection: Connector) -> list[KeyedMember]:
     """Return all members, asking the nodes for those that joined after the genesis. May raise Unreachable."""
-    import secrets
 
     async def ask(ledger: LedgerClient) -> list[KeyedMember]:
         await ledger.update_epochs()

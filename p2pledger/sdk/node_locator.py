@@ -1,6 +1,7 @@
 """Resolve the addresses that people type, such as HOST:PORT=NAME, to nodes with proven keys.
 
-Names are looked up in the cached address book first, and the nodes are asked only if that is not enough.
+Names are looked up in the cached address book first, and the nodes are asked only if that is not enough. The client
+for that is imported late, because `p2pledger status` does without it.
 """
 
 import json
@@ -155,13 +156,13 @@ class NodeLocator:
 
         Raises InvalidInput, or Unreachable if the nodes must be asked and none answers.
         """
-        from p2pledger.client.validator_addresses import unlisted_validators
-
         if not self._texts:
             return [self._own()]
         if all(text.who for text in self._texts) and not self._are_all_down:
             return [self.node(text) for text in self._texts]
         if self._discovered is None:
+            from p2pledger.client.validator_addresses import unlisted_validators
+
             self.refresh()
             listed = self._listed()
             found = self._ask(unlisted_validators, listed)

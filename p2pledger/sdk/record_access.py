@@ -5,6 +5,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
+import trio
+
 from p2pledger.audit import words
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.ledger import LedgerClient, Receipt
@@ -139,7 +141,6 @@ def _predicted_code(connection: Connector, reader: PersonKeys, operation: Access
     Nodes predict decisions only for members, so this needs a home with the organisation's key. It must only ever take
     the place of a request that follows a logged denial, or else a reader could probe restrictions without a trace.
     """
-    import trio
 
     async def work(ledger: LedgerClient) -> int | None:
         with trio.move_on_after(_PREDICTION_S_MAX):

@@ -10,6 +10,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 
 if TYPE_CHECKING:
@@ -130,3 +131,6 @@ def _row(connection: Connection, detail: "AccessDetail") -> dict[str, Any]:
         "records": list(detail.records),
         "accesses": [one.hex() for one in detail.access_ids],
     }
+
+
+__getattr__ = names_of(__name__)

@@ -8,11 +8,10 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Instant
 from p2pledger.client.time_display import moment
+from p2pledger.primitives.durations import DAY_MS
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-
-DAY_MS = 24 * 3_600_000
 
 
 @click.command("alerts")

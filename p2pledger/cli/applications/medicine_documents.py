@@ -9,6 +9,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -129,3 +130,6 @@ def now() -> str:
     from p2pledger.medicines.capture_setup import document_time
 
     return document_time(now_ms())
+
+
+__getattr__ = names_of(__name__)

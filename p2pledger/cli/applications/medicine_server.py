@@ -1,17 +1,14 @@
 """`p2pledger medicine serve`: capture and query EPCIS events over HTTP."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.extras import how_to_install
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.command("serve")
@@ -33,7 +30,6 @@ def serve(
 
     A POST accepts the options of 'medicine capture' as query parameters: to, pack, units and keepOnly=true.
     """
-
     from p2pledger.medicines.capture import CaptureOptions, read_partners
     from p2pledger.medicines.capture_setup import contacts
     from p2pledger.node.config import Address
@@ -59,3 +55,6 @@ def _token(file: Path) -> bytes:
         write_new(file, secrets.token_hex(32).encode() + b"\n", 0o600)
         say(f"{file} has a new token: whoever sends it acts for this organisation")
     return load_seed(file).hex().encode()
+
+
+__getattr__ = names_of(__name__)

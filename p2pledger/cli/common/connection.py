@@ -11,12 +11,12 @@ import click
 
 from p2pledger.cli.common.output import INDEXING, CommandContext, progress_lines, with_session
 from p2pledger.cli.common.read_trace import trace_read
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sdk.connector import NODE_FORM, Connector
 
 if TYPE_CHECKING:
     from p2pledger.chain.address_book import AddressBook
-    from p2pledger.chain.epoch_config import EpochConfigs
     from p2pledger.chain.member_names import NamedMember
     from p2pledger.client.links import Node
     from p2pledger.custodian.guardian_copies import GuardianCopies
@@ -136,18 +136,6 @@ def address_book_for_node(session: CommandContext, genesis: Path, node_texts: tu
     return locator.book_for_node() if node_texts else locator.book
 
 
-def node_at(text: str, charters: "EpochConfigs", what: str = "node") -> "Node":
-    """Parse HOST:PORT=NODE, where NODE is a member's name or a node id. Raise InvalidInput if it is malformed.
-
-    `what` names the service in error messages, since a vault service uses its node's key too. A founder's name resolves
-    to its most recent node in `charters`. `Connection.locator` also knows the members that joined later.
-    """
-    from p2pledger.chain.address_book import AddressBook
-    from p2pledger.sdk.node_locator import NodeText
-
-    return NodeText.parse(text, what).node(AddressBook.of_founders(charters.founding).following(charters))
-
-
 def own_node(home: "Home") -> "Node":
     """Return the client address of this home directory's node."""
     from p2pledger.sdk import node_locator
@@ -211,3 +199,6 @@ def vitals_of(connection: Connection) -> "GatewayFolder":
     from p2pledger.vitals.minutes import GatewayFolder
 
     return GatewayFolder(connection.home().layout.vitals, connection.organisation().custodian.box)
+
+
+__getattr__ = names_of(__name__)

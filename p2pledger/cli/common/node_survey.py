@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import Connection
+from p2pledger.moved import names_of
 
 if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis
@@ -26,3 +27,6 @@ def show_members(connection: Connection, found: "ConsortiumDiagnosis") -> None:
     session.show({"chain": chain_status_phrase(found)})
     for one in found.findings:
         session.show({"wrong": f"{one.member or 'everybody'}: {one.reason}"})
+
+
+__getattr__ = names_of(__name__)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ _UNITS_MS = {
     for name in names.split()
 }
 _SPAN = re.compile(r"\s*([0-9]{1,9})\s*([A-Za-z]+)\s*")
-_SPAN_MS_MAX = 200 * 366 * 86_400_000
+_SPAN_MS_MAX = 200 * 366 * DAY_MS
 ACTOR_KINDS = ("person", "organisation", "role", "group")
 
 

@@ -16,6 +16,7 @@ from p2pledger.cli.consents.display import (
 )
 from p2pledger.cli.consents.signing import read_card, situation_with, writer_for
 from p2pledger.i18n import Language
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, Rejected
 
 if TYPE_CHECKING:
@@ -91,3 +92,6 @@ def _stored_names(connection: Connection, held: "PatientConsents") -> "list[Acto
         return [*await Cards(tables, lambda: ledger).names(pids), *notes]
 
     return connection.ask(own.account, work)
+
+
+__getattr__ = names_of(__name__)

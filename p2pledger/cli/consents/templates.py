@@ -1,14 +1,10 @@
 """`p2pledger consent templates`: the conditions that a consent can have."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.languages import language_option
-
-if TYPE_CHECKING:
-    pass
+from p2pledger.moved import names_of
 
 
 @click.command("templates")
@@ -35,3 +31,6 @@ def templates(connection: Connection, language: str | None) -> None:
         for name, template in offered.items()
     ]
     connection.session.show_all(rows, ["condition", "meaning"])
+
+
+__getattr__ = names_of(__name__)

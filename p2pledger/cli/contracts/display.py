@@ -10,6 +10,7 @@ from p2pledger.cli.common.output import CommandContext
 from p2pledger.contracts.arguments import format_value
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.deployed.changes import Deploy
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, Refused, Rejected
 
 
@@ -57,3 +58,6 @@ def describe_row(key: Any, value: Any) -> dict[str, str]:
 
 def _pairs(fields: Mapping[str, Any]) -> list[str]:
     return [f"{name}={format_value(value)}" for name, value in fields.items()]
+
+
+__getattr__ = names_of(__name__)

@@ -11,6 +11,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.key_values import parse_pairs
 
@@ -151,7 +152,7 @@ def assemble(
 
     home = session.load_home()
     closings, cards, shown = _read_by_kind(papers, home.founding.chain)
-    begins_ms = machine_ms() + days * 86_400_000
+    begins_ms = machine_ms() + days * DAY_MS
     prepared = prepare(home, closings, cards, name, begins_ms, parse_pairs(parameters), shown)
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))

@@ -7,6 +7,7 @@ import click
 
 from p2pledger.chain.block import FINAL_VERSION, PROTOCOL_VERSION
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, ApplicationGenesis, Genesis, SignedGenesis, parse_genesis
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
 
@@ -40,3 +41,6 @@ def read_any(path: Path) -> tuple[Genesis, bool]:
             return decode(shape, data, GENESIS_BYTES_MAX), False
     signed: SignedGenesis = parse_genesis(data)
     return signed.genesis, True
+
+
+__getattr__ = names_of(__name__)

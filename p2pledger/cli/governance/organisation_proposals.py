@@ -12,6 +12,7 @@ from p2pledger.health.identity.organisation_proposals import (
     OrganisationProposalAdopted,
     OrganisationPropose,
 )
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.wallet.consents import events_of
 
@@ -51,3 +52,6 @@ def propose_action(connection: Connection, action: Action) -> None:
     connection.session.show({"proposal": number, "adopted": is_adopted})
     if not is_adopted:
         say(f"next: the other members vote with 'proposal agree {number}'. It takes effect as soon as a majority has")
+
+
+__getattr__ = names_of(__name__)

@@ -17,6 +17,7 @@ from p2pledger.cli.common.values import Hex
 from p2pledger.cli.consents.signing import Signing, confirm_draft, signing_options
 from p2pledger.cli.governance.upgrade_signing import keys_for
 from p2pledger.client.time_display import moment
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 
 if TYPE_CHECKING:
@@ -230,3 +231,6 @@ def _show_draft(connection: Connection, draft: "Draft") -> None:
     session.show({**record, **{f"operation {i}": json.dumps(one) for i, one in enumerate(reads, start=1)}})
     click.echo()
     session.show_all(signers, ["key", "signed"])
+
+
+__getattr__ = names_of(__name__)

@@ -21,6 +21,7 @@ from p2pledger.cli.governance.upgrade_signing import (
     require_next_version,
     require_promise,
 )
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -198,3 +199,6 @@ def fetch_validator_status(connection: Connection) -> "tuple[StatusReply, tuple[
         return found, condition.validators
 
     return connection.ask(connection.anybody(), work)
+
+
+__getattr__ = names_of(__name__)

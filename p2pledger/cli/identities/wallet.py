@@ -11,6 +11,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -227,3 +228,6 @@ def known_rows(connection: Connection, found: "list[RegisteredIdentity]") -> lis
 
 def _new_passphrase() -> str:
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=True, err=True))
+
+
+__getattr__ = names_of(__name__)

@@ -1,16 +1,12 @@
 """`p2pledger node compact`: rewrite the stores without their free pages, which may hold pruned or erased data."""
 
 import os
-from typing import TYPE_CHECKING
 
 import click
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.own_node import compacted_stores
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.command()

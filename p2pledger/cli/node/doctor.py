@@ -10,6 +10,7 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.exit_statuses import FAILURE, UNREACHABLE
 from p2pledger.cli.common.options import CERTIFICATES
 from p2pledger.cli.common.output import say
+from p2pledger.moved import names_of
 
 if TYPE_CHECKING:
     from p2pledger.client.doctor import DoctorFinding
@@ -94,3 +95,6 @@ def _show_one(connection: Connection, what: str, one: "DoctorFinding") -> None:
     click.echo()
     told = {"told by": one.told_by} if one.told_by else {}
     connection.session.show({"who": one.member or "everybody", what: one.reason, "to do": one.remedy, **told})
+
+
+__getattr__ = names_of(__name__)

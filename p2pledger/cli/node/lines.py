@@ -18,6 +18,7 @@ from p2pledger.cli.common.own_node import (
 )
 from p2pledger.cli.common.progress import step_progress_bar
 from p2pledger.client.plurals import counted
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -242,3 +243,6 @@ def _fail_with_advice(found: "LineStatusReply") -> None:
     )
     say(f"error: this node lacks {counted(found.own.missing or 0, 'log line')}; {advice}")
     raise click.exceptions.Exit(FAILURE)
+
+
+__getattr__ = names_of(__name__)

@@ -1,14 +1,9 @@
 """`p2pledger member setup`: prepare all services that config.toml switches on."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.command()

@@ -1,5 +1,7 @@
 """`p2pledger status`: show the state of one node, or of all members' nodes."""
 
+import atexit
+import gc
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -8,8 +10,6 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Unreachable
-import atexit
-import gc
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,6 +10,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.hospital.desk import Desk
+from p2pledger.moved import names_of
 
 if TYPE_CHECKING:
     from p2pledger.custodian.service.patient_index import Identifier
@@ -50,3 +51,6 @@ def clerk_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def numbers(identifiers: "Sequence[Identifier]") -> list[str]:
     """Write identifiers as the commands take them."""
     return [f"{system}|{value}" for system, value in identifiers]
+
+
+__getattr__ = names_of(__name__)

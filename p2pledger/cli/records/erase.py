@@ -16,6 +16,7 @@ from p2pledger.cli.common.receipts import show_receipt
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.erasures import ERASURE, erasures_of, recheck_now, submit
 from p2pledger.client.time_display import moment
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -142,7 +143,6 @@ def certify(connection: Connection, erase_id: bytes) -> None:
     Run this after 'erase run' or 'erase replica'. It checks the store once more, and succeeds if the chain already
     has the certificate.
     """
-
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.erasure_run import ErasureRun
 
@@ -266,3 +266,6 @@ def _show_report(connection: Connection, report: "EraseReport | None") -> None:
             "report": report.certificate().report,
         }
     )
+
+
+__getattr__ = names_of(__name__)

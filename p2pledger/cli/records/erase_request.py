@@ -15,6 +15,7 @@ from p2pledger.cli.records.erasures import ERASURE, submit
 from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
 from p2pledger.health.vocabulary import ErasureBasis
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
@@ -218,3 +219,6 @@ def _refs(text: str, size: Any) -> "list[RecordRef]":
 
 def _no_size(batch: bytes) -> int:
     raise InvalidInput(f"only the custodian knows the size of batch {batch.hex()}; use {batch.hex()}/FIRST-LAST")
+
+
+__getattr__ = names_of(__name__)

@@ -1,7 +1,6 @@
 """`p2pledger record ingest` and `record deposit`: turn FHIR files into encrypted records, committed on the chain."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -15,10 +14,8 @@ from p2pledger.cli.records.ingesting import (
     deposit_batches,
     ingest_files,
 )
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
-
-if TYPE_CHECKING:
-    pass
 
 _FILES = click.Path(path_type=Path)
 # The released type name, which programs that inspect our options rely on. Folders are accepted too.
@@ -97,3 +94,6 @@ def deposit(connection: Connection, batch: bytes) -> None:
         for one in done.custody
     ]
     connection.session.show_all(rows, ["validator", "acknowledged", "of", "reason"])
+
+
+__getattr__ = names_of(__name__)

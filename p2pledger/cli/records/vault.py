@@ -13,6 +13,7 @@ from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -301,3 +302,6 @@ def _run(work: Any, *arguments: Any) -> Any:
 def _say_failures(failures: "tuple[str, ...] | list[str]") -> None:
     for failure in failures:
         say(f"not complete: {failure}")
+
+
+__getattr__ = names_of(__name__)

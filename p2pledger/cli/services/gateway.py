@@ -3,7 +3,6 @@
 import gc
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,11 +11,9 @@ from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.extras import how_to_install, require_gateway_libraries
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.key_values import parse_pairs
-
-if TYPE_CHECKING:
-    pass
 
 FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 _OVERRIDES = click.option(
@@ -298,3 +295,6 @@ def own_token(path: Path) -> str:
     if not path.exists():
         create_private(path, f"{_HEADER}{secrets.token_urlsafe(32)}\n".encode())
     return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
+
+
+__getattr__ = names_of(__name__)

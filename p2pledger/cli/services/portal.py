@@ -11,13 +11,13 @@ from p2pledger.cli.common.options import CERTIFICATES
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.services.running import OPS_LISTEN, OUTGOING, overridden
+from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
-_DAY_MS = 24 * 3600 * 1000
 _SUBCOMMANDS = {"notices": "services.notices:notices", "staff": "services.staff:staff"}
 
 
@@ -127,7 +127,7 @@ def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> Non
         await ledger.send(draft.signed(keys.account).transaction().data)
         if auditor_days is not None:
             from_ms = (await ledger.status()).block_time_ms
-            await ledger.submit(issue_credential(entry.did, "auditor", from_ms, from_ms + auditor_days * _DAY_MS))
+            await ledger.submit(issue_credential(entry.did, "auditor", from_ms, from_ms + auditor_days * DAY_MS))
 
     connection.ask(keys.account, work)
     connection.session.show({"registered": entry.kind, "id": entry.did})

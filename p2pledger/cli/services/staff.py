@@ -1,7 +1,6 @@
 """`p2pledger portal staff`: serve one organisation's staff consoles, with sign-in through its identity provider."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -10,9 +9,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.options import CERTIFICATES, require
 from p2pledger.cli.common.output import say
 from p2pledger.cli.services.running import OPS_LISTEN, OUTGOING, node_client, overridden, run_alone
-
-if TYPE_CHECKING:
-    pass
+from p2pledger.moved import names_of
 
 
 @click.group(cls=CommandGroup)
@@ -96,7 +93,6 @@ def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     The options override [staff] in config.toml. Without that section, pass every member's node with --node, because
     decrypting a record needs key shares from most of them.
     """
-
     from p2pledger.hospital.derived import staff_options
     from p2pledger.hospital.staff_server import staff_service
     from p2pledger.service.register import Listing
@@ -104,10 +100,8 @@ def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     options = overridden(staff_options(connection.home()), flags)
     require(options.issuer, "--issuer", "hospital.issuer")
     require(options.client_id, "--client-id", "staff.client_id")
-    node = node_client(connection)
-    run_alone(
-        node.home, Listing("staff", options.listen, ops_listen=ops_listen), staff_service(connection, options, node)
-    )
+    node, listing = node_client(connection), Listing("staff", options.listen, ops_listen=ops_listen)
+    run_alone(node.home, listing, staff_service(connection, options, node))
 
 
 @staff.command("key")
@@ -137,3 +131,6 @@ def names(connection: Connection, target: Path) -> None:
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
     write_new(target, sign_names(keys.account, keys.organisation, chain, people), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
+
+
+__getattr__ = names_of(__name__)

@@ -26,7 +26,7 @@ T = TypeVar("T")
 WAIT_S_MAX = 300.0
 """Far more than a busy machine needs, so that only a fault reaches it."""
 _PRELOADED = (
-    *("cli.main", "cli.governance.member", "cli.services.hospital", "cli.services.portal_process", "node.node"),
+    *("cli.main", "cli.governance.member", "hospital.vault_process", "hospital.portal_process", "node.node"),
     *(
         "gateway.serve",
         "hospital.service_checks",

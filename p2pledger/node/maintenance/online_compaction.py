@@ -1,5 +1,6 @@
 """Have a running node compact its stores. `compaction.py` does the work."""
 
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -42,8 +43,6 @@ def compacted_by_node(home: Home, ask: Ask, say: Callable[[str], None], anyway: 
 
 
 def _await_return(ask: Ask, home: Home) -> None:
-    import time
-
     async def work(ledger: LedgerClient) -> bool:
         return (await ledger.status()).is_ready
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2pledger.cli.main import USAGE
+from p2pledger.cli.common.exit_statuses import USAGE
 from p2pledger.cli.records import record_read
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.rules import four, three

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.cli.main import USAGE
+from p2pledger.cli.common.exit_statuses import USAGE
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
 from p2pledger.client.patients import patient_consents
