@@ -1,6 +1,5 @@
 """`p2pledger access emergency`: read a patient's emergency note while the ledger is down, and log it afterwards."""
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,7 +11,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -97,17 +96,9 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
     """
     import sys
 
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.emergency.last_known import LastKnownState
-    from p2pledger.custodian.node_client import home_copy_keys
-    from p2pledger.judge.state_copy import FOLDER
+    from p2pledger.hospital.emergency_notes import open_note
 
-    summaries, home, reader = _summary_store_in_outages(connection), connection.home(), connection.persona()
-    linked = _follow_links(connection, pid)
-    known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables_of(connection))
-    if not known.check_opening(pid, reader, now_ms(), linked):
-        say("warning: this machine has no copy of the patient's consents, so they have not been checked")
-    shown = summaries.open(pid, reader, reason, now_ms())
+    shown = open_note(connection, _summary_store_in_outages(connection), pid, reason)
     sys.stdout.buffer.write(shown.content)
     sys.stdout.flush()
     say(
@@ -161,23 +152,6 @@ def status(connection: Connection) -> None:
         f"{counted(summaries.count(), 'patient has', 'patients have')} a summary here; "
         f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
     )
-
-
-def _follow_links(connection: Connection, pid: bytes) -> Sequence[bytes]:
-    """Return the duplicates whose bans hold too. A gateway's failure is only reported: the note needs no service."""
-    import trio
-
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.hospital.merge_links import follow_links
-
-    try:
-        account = connection.organisation().account
-        linked, failure = trio.run(follow_links, connection.home(), tables_of(connection), account, pid, now_ms())
-    except ConfigError as error:
-        linked, failure = (), str(error)
-    if failure:
-        say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {failure}")
-    return linked
 
 
 def _summary_store(connection: Connection) -> "EmergencyStore":
