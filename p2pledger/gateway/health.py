@@ -62,7 +62,8 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
     found: dict[str, Check] = {
         "identity provider (tokens.issuer)": running.fhir.provider.discovery_document,
         "a node (ledger.nodes)": partial(_check_nodes, running),
-        "vault service (ledger.office, and vault.gateways there)": look_up,
+        # Monitors match these names, so this one keeps the older word for the vault service.
+        "custodian service (ledger.office, and vault.gateways there)": look_up,
         "journal": partial(_check_journal, running.stores),
     }
     if running.upstream is not None:
