@@ -25,7 +25,7 @@ async def check_emergency_openings(home: Home, _ledger: LedgerClient | None, now
     with suppress(ConfigError, StoreError):  # `check_store` reports these.
         if count := await trio.to_thread.run_sync(count_overdue, abandon_on_cancel=True):
             health.fail(
-                f"after more than a day, the patients' logs lack {counted(count, 'opening')} of an emergency note",
+                f"after more than a day, the patients' logs still lack {counted(count, 'opening')} of a summary",
                 "run 'p2pledger access emergency anchor' as soon as the chain has a quorum",
             )
     return health

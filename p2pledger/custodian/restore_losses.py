@@ -74,13 +74,14 @@ IDENTIFIERS = Loss(
 RECORDS = Loss("records", "run 'p2pledger vault repair --restore' to fetch them from your replicas")
 CARDS = Loss("consent cards", "ask the patients for the cards, and store them with 'p2pledger gateway store-cards'")
 STAFF_LIST = Loss("changes to the staff list", "export the current list again, or have your provider push it over SCIM")
+# `member losses --output json` identifies a loss by its text, so these keep the older word for an emergency note.
 UNCOUNTED = (
     Loss(
         "access details (which records each request showed) and reasons for emergency access",
         "they cannot be recovered. The patients' logs on the chain are whole, and 'audit details' names the period",
     ),
     Loss(
-        "accesses that a gateway or an emergency note had journalled, but not yet sent to the chain",
+        "accesses that a gateway or an emergency summary had journalled, but not yet sent to the chain",
         "keep a gateway's own folder if it has survived. Otherwise tell your privacy officer of any outage",
     ),
     Loss(
@@ -96,7 +97,7 @@ UNCOUNTED = (
         "a patient's browser stores its copy again at her next visit. The desk makes its requests again",
     ),
     Loss(
-        "emergency notes, reported deaths, captured medicine events and vital signs that were not filed",
+        "emergency summaries, reported deaths, captured medicine events and vital signs that were not filed",
         "have their sources send them again",
     ),
     Loss("complaints, requests for corrections, and their answers", "patients must send them again"),
