@@ -1302,6 +1302,7 @@ NAMES: dict[str, str] = {
     "gateway.disclosure.decisions.SIGNED_FOR_S": "gateway.disclosure.journal.signed_access.SIGNED_FOR_S",
     "demo.participants.DAY_MS": "primitives.durations.DAY_MS",
     "api.problems.MEDIA_TYPE": "http.problems.PROBLEM_TYPE",
+    "gateway.formats.media_types.JSON_PATCH": "fhir.patching.patches.JSON_PATCH",
     "sim.history.TEXT_MAX": "sim.notation.TEXT_MAX",
 }
 """Names that were renamed, or that left a module which still exists. A row also covers the old paths of its module."""

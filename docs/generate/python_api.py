@@ -21,6 +21,8 @@ _MODULES = (
     *("execution.contract", "sim.workload", "sim.campaign", "sim.plan", "sim.strategies"),
     *("sim.history", "sim.script", "sim.failure", "sim.shrink", "sim.contracts", "sim.people"),
 )
+_INHERITED = {"LedgerClient": ("client.requests", {"status", "condition", "has_connected", "unreachable"})}
+"""Documented methods that a class inherits from a module which is not documented itself."""
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -36,7 +38,7 @@ def page() -> list[str]:
         f"`p2pledger.client` exports the most common names: {exported}.",
     ]
     for name in _MODULES:
-        module = source.parse(Path(inspect.getfile(import_module(f"p2pledger.{name}"))))
+        module = _parse(name)
         blocks += [f"## p2pledger.{name}", paragraphs(ast.get_docstring(module))]
         for node in module.body:
             if isinstance(node, _Function | ast.ClassDef) and not node.name.startswith("_"):
@@ -51,10 +53,23 @@ def _describe(module: str, node: _Function | ast.ClassDef) -> Iterator[str]:
         fields = source.fields(getattr(import_module(module), node.name))
         rows = [[f"`{name}`", f"`{kind}`", one_line(text)] for name, (kind, text) in fields.items() if name[0] != "_"]
         yield table(["Field", "Type", "Notes"], rows)
-        for member in node.body:
+        for member in (*node.body, *_inherited(node.name)):
             if isinstance(member, _Function) and (member.name == "__init__" or not member.name.startswith("_")):
                 yield f"#### `{node.name}.{member.name}`"
                 yield from _describe(module, member)
+
+
+def _inherited(class_name: str) -> list[_Function]:
+    if class_name not in _INHERITED:
+        return []
+    module, names = _INHERITED[class_name]
+    found = [node for node in ast.walk(_parse(module)) if isinstance(node, _Function) and node.name in names]
+    assert len(found) == len(names), f"{module} must define each of {sorted(names)} once"
+    return found
+
+
+def _parse(module: str) -> ast.Module:
+    return source.parse(Path(inspect.getfile(import_module(f"p2pledger.{module}"))))
 
 
 def _signature(node: _Function | ast.ClassDef) -> str:

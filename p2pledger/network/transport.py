@@ -200,7 +200,8 @@ async def _listeners_at(host: str, port: int) -> list[trio.SocketListener]:
                 raise absent
             import structlog  # It is slow to import, and clients never get here.
 
-            structlog.get_logger(__name__).warning("address_left_out", host=host, reason=absent.strerror)
+            log = structlog.get_logger(__name__)
+            log.warning("address_left_out", host=host, reason=absent.strerror)
         opened.pop_all()
     return listeners
 

@@ -16,7 +16,7 @@ from p2pledger.fhir.patching.validation import flaws
 from p2pledger.primitives.errors import InvalidInput
 
 OPERATIONS_MAX = 1_000
-_JSON_PATCH = "application/json-patch+json"
+JSON_PATCH = "application/json-patch+json"
 _COPIED_BYTES_MAX = 16 * 1024 * 1024
 """How much a JSON Patch may copy. Each `copy` can double a resource."""
 _MALFORMED = (
@@ -42,7 +42,7 @@ class RecordPatch:
         try:
             found = exact_json.load(data)
             kind = found.get("resourceType") if isinstance(found, dict) else None
-            if kind == "Binary" and str(found.get("contentType")).partition(";")[0].strip().lower() == _JSON_PATCH:
+            if kind == "Binary" and str(found.get("contentType")).partition(";")[0].strip().lower() == JSON_PATCH:
                 found = exact_json.load(b64decode(found.get("data"), validate=True))
         except (ValueError, TypeError) as error:
             raise BadPatch(_MALFORMED) from error

@@ -4,6 +4,7 @@ import re
 from collections.abc import Collection
 
 from p2pledger.http.errors import FHIR_JSON
+from p2pledger.moved import names_of
 
 FHIR_XML = "application/fhir+xml"
 _OLD_JSON, _OLD_XML = "application/json+fhir", "application/xml+fhir"
@@ -51,3 +52,6 @@ def accepts_gzip(header: str) -> bool:
 def _quality(part: str) -> float:
     found = _QUALITY.search(part)
     return 1.0 if found is None else float(found[1])
+
+
+__getattr__ = names_of(__name__)
