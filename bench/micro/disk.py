@@ -20,10 +20,10 @@ from pathlib import Path
 from bench.history import BLOCK, History
 from bench.population import Population
 from bench.scenario import Workload
-from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
 from p2pledger.node.home.home import Home
+from p2pledger.node.main_loop import GC_YOUNG
 
 ORGANISATIONS = 16
 TRANSACTIONS_PER_PATIENT = 50

@@ -17,11 +17,11 @@ from bench import tables
 from bench.history import History
 from bench.micro.disk import ORGANISATIONS, bytes_on_disk
 from bench.population import PlannedTransaction, Population
-from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.retention import Retention
 from p2pledger.node.home.home import Home
+from p2pledger.node.main_loop import GC_YOUNG
 from p2pledger.primitives.durations import DAY_MS
 
 BLOCK, STEP = 200, 1_000

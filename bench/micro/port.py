@@ -21,9 +21,9 @@ from bench.floor import loop
 from bench.load_plan import PlanItem, SessionPlan, TimingLog
 from bench.population import PlannedTransaction, Population
 from bench.sessions import LedgerSession
-from p2pledger.cli.node.start import GC_YOUNG, SWITCH_S
 from p2pledger.demo.cluster import Cluster
 from p2pledger.node.home.home import Home
+from p2pledger.node.main_loop import GC_YOUNG, SWITCH_S
 from p2pledger.node.monitoring.logs import configure_logs
 from p2pledger.node.node import MemberNode, opened
 

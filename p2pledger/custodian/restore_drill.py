@@ -1,17 +1,26 @@
 """Check that a restored home could serve: its stores prove, its vault is complete, and rows and records open."""
 
 import random
-from dataclasses import dataclass
+import tempfile
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from p2pledger.custodian.backup_checks import home_problems, load_copy, vault_problems
+from p2pledger.custodian import member_backup
+from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated_keys, retired_keys, vault_problems
 from p2pledger.custodian.daemon import committed_roots
+from p2pledger.custodian.member_backup import BackupFolder
 from p2pledger.custodian.service.database import Tables, custodian_of
+from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.backup import prove_copy
-from p2pledger.node.home.home import Home
+from p2pledger.node.home.home import Home, Layout, existing_home, read_text
 from p2pledger.node.maintenance.resync import Progress
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.records.vault import Vault
+from p2pledger.sdk.connector import Caller, Connector
+from p2pledger.storage.files import make_folder
 from p2pledger.store.settings import Location
 
 SAMPLE = 100
@@ -30,6 +39,51 @@ class DrillResult:
     """Why the backup would not restore a working member."""
     rows: int = 0
     """How many rows of the databases were read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Drill:
+    """A rehearsal of a restore, which starts no node and does not touch the running member."""
+
+    session: Caller
+    organisation_keys: Path | None
+    nodes: tuple[str, ...]
+    """The nodes to ask whether the backup's keys are current."""
+    progress_bar: Callable[[], AbstractContextManager[Progress]]
+
+    def run(self, source: BackupFolder, chosen: str, scratch: Path | None) -> DrillResult:
+        """Restore a backup below `scratch`, check it, and delete the copy. The home notes a drill that passes."""
+        if not source.vault_sets():
+            raise InvalidInput(member_backup.no_vault_keys(source))
+        if source.lacks_newest_key():
+            self.session.say(f"warning: {member_backup.only_older_vault_keys(source)}.")
+        if scratch is not None:
+            make_folder(scratch)
+        with tempfile.TemporaryDirectory(prefix="drill-", dir=scratch) as root, self.progress_bar() as progress:
+            member_backup.restore(source, chosen, Path(root), progress)
+            found = check_restored(Path(root), self.organisation_keys, progress)
+            problems = (*found.problems, *self._key_problems(Path(root)))
+        if not problems:
+            with suppress(ConfigError, OSError):  # A drill needs no home, and need not be run by its owner.
+                if (own := Layout(existing_home(self.session.home)).vault_backups).is_dir():
+                    Backups(own).note_drilled(source.vault_sets()[-1], source.root / "vault")
+        return replace(found, problems=problems)
+
+    def _key_problems(self, root: Path) -> list[str]:
+        """Compare the keys of the home that was restored into `root` with today's."""
+        copy, file = load_copy(root, self.organisation_keys), Layout(self.session.home).card
+        is_here = (
+            file.is_file() and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
+        )
+        problems = list(outdated_keys(root, self.session.home)) if is_here else []
+        if self.nodes:
+            connection = Connector(self.session, copy.layout.genesis, self.nodes, None, None)
+            problems += connection.ask(copy.keys.node, lambda ledger: retired_keys(copy, ledger))
+        elif not is_here:
+            self.session.say(
+                "The backup's keys were not compared with today's. To do so, give the member's --home, or --node."
+            )
+        return problems
 
 
 def check_restored(root: Path, organisation_keys: Path | None, progress: Progress) -> DrillResult:

@@ -1,6 +1,7 @@
 """Request access to records as a wallet's owner, and ask once more if the request may have declared too little."""
 
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -19,7 +20,7 @@ from p2pledger.node.home.home import write_new
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
-from p2pledger.records.reader import ask_for
+from p2pledger.records.reader import RecordMismatch, ask_for, tell
 from p2pledger.records.tickets import Ticket, Tickets
 from p2pledger.sdk.connector import Connector
 from p2pledger.wallet.consents import ConsentCard, decision_of
@@ -179,3 +180,14 @@ def explain_decision(connection: Connector, decided: AccessDecided) -> str:
             refusal = connection.ask(connection.persona().signing, lambda ledger: refusal_of(ledger, decided.access_id))
             return words.decision(decided.decision, refusal)
     return words.decision(decided.decision)
+
+
+@asynccontextmanager
+async def alerting(ledger: LedgerClient, ticket: Ticket, say: Callable[[str], None]) -> AsyncIterator[None]:
+    """Put an integrity alert on the chain if a read under this ticket finds an altered record, and raise the error."""
+    try:
+        yield
+    except RecordMismatch as error:
+        await tell(ledger, ticket, error)
+        say(f"an integrity alert about record {error.ref} is on the chain")
+        raise

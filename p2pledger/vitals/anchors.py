@@ -18,9 +18,11 @@ from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected
 from p2pledger.primitives.ids import ChainId, Millis
+from p2pledger.primitives.json_text import read_json
+from p2pledger.vitals.beds import span_of
 from p2pledger.vitals.collector import StreamMinute
 from p2pledger.vitals.minutes import GatewayFolder, GatewayMinute, decode_any_release, leaf_of
-from p2pledger.vitals.observations import ProvenMinute
+from p2pledger.vitals.observations import ProvenMinute, minutes_in
 
 PROOF_BYTES_MAX = 16 * 1024 * 1024
 
@@ -113,3 +115,17 @@ def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute
     if [(minute.gateway, minute.number, root)] != [(one.gateway, one.number, one.root) for one in anchored]:
         raise ProofError("samples: they are not the ones that were anchored on the ledger")
     return minute.stream, proof.evidence.anchor.headers[0].time_ms, founding.chain
+
+
+def minute_with_sample(record: str, time_ms: int) -> ProvenMinute | None:
+    """Return the provable minute of a filed Observation that covers a time, or None if it has none."""
+    parts = read_json(record, "a record")
+    minutes = (decode(ProvenMinute, data, PROOF_BYTES_MAX) for data in minutes_in(parts))
+    covering = [one for one in minutes if _covers(one.stream, time_ms)]
+    return min(covering, key=lambda one: min(abs(time - time_ms) for time, _, _ in one.stream.readings), default=None)
+
+
+def _covers(stream: StreamMinute, time_ms: int) -> bool:
+    """Check whether a time lies within a stream's minute. A whole second stands for every instant in it."""
+    start_ms, end_ms = span_of(stream)
+    return start_ms - (0 if time_ms % 1000 else 999) <= time_ms <= end_ms

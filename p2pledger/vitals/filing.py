@@ -4,6 +4,8 @@ patients' records.
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -71,3 +73,22 @@ class VitalsFiling:
         shares = assign(stream, self._stays)
         rest = [share for owner, share in shares.items() if isinstance(owner, Unfiled)]
         return [stream] if len(rest) == len(shares) else rest
+
+
+@contextmanager
+def records_to_file(
+    folder: GatewayFolder, stays: Sequence[Stay], key: bytes
+) -> Iterator[tuple[VitalsFiling, Path | None]]:
+    """Provide a file of Observations for the caller to ingest, or None if there are none.
+
+    Their samples are removed from the folder afterwards, unless the caller raises.
+    """
+    with folder.filing() as scratch:
+        filing, records = VitalsFiling(folder, stays), scratch / "Observation.ndjson"
+        with records.open("wb") as output:
+            output.writelines(line + b"\n" for line in filing.observations(key))
+        if not records.stat().st_size:
+            yield filing, None
+            return
+        yield filing, records
+        filing.remove_filed()

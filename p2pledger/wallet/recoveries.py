@@ -10,10 +10,11 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.shares import ShareReplies
 from p2pledger.client.threshold_keys import newest, of_epoch
 from p2pledger.health import state_keys
-from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.health.identity.guardian_state import RecoveryStart
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians
-from p2pledger.wallet.guardians import Acceptance, GuardedPlace, GuardianAppointment
+from p2pledger.wallet.guardians import Acceptance, GuardedPlace, GuardianAppointment, RequestedPlace
 from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 from p2pledger.wallet.keyring import Wallet
 
@@ -123,3 +124,31 @@ def _refused(heard: ShareReplies, error: TooFewShares) -> Exception:
         return Rejected(code, "the validators release no share of the old box keys")
     said = "; ".join(f"{node}: {failure}" for node, failure in heard.failures)
     return Unavailable(f"{error}; {said}") if said else error
+
+
+async def start_at(open_as: OpenAs, wallet: Wallet, place: RequestedPlace, operation: RecoveryStart) -> int:
+    """Start a recovery at one custodian, and return the time from which it is final."""
+    persona = wallet.at(place.organisation)
+    require_own_key(persona.account, place.key)
+    async with open_as(persona.signing) as ledger:
+        if not await _is_pending(ledger, place):  # An interrupted run may already have started it here.
+            await ledger.submit(operation)
+        found = await ledger.guardian_status(place.pid)
+    return found.recovery.due_ms if found.recovery is not None else 0
+
+
+def require_own_key(own: bytes, asked: bytes) -> None:
+    """Raise InvalidInput unless a recovery request is for this wallet's key."""
+    if own != asked:
+        raise InvalidInput(
+            f"the request is for key {asked.hex()}, but this wallet has {own.hex()}. Use the wallet that made it"
+        )
+
+
+async def _is_pending(ledger: LedgerClient, place: RequestedPlace) -> bool:
+    """Return whether this recovery has been started at the organisation and is still pending."""
+    try:
+        found = await ledger.guardian_status(place.pid, recovery=place.recovery)
+    except Rejected:  # The key may not even ask, so no recovery has been started for it.
+        return False
+    return found.recovery is not None and found.recovery.progress == "pending"

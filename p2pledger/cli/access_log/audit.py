@@ -11,7 +11,7 @@ from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.languages import language_option
 from p2pledger.cli.common.log_gaps import LOST, gap_time_ms, require_whole
 from p2pledger.cli.common.options import vault_option
-from p2pledger.cli.common.output import say
+from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
@@ -234,8 +234,8 @@ def export(
     Example:
       p2pledger audit export log.json --pid $PID
     """
-    from p2pledger.cli.access_log.audit_details import PatientLogExport
     from p2pledger.hospital.access_details import fetch_details, fetch_gaps
+    from p2pledger.hospital.log_export import PatientLogExport
     from p2pledger.node.home.home import write_new
 
     if subjects := (study is not None) + (package is not None) + vitals:
@@ -252,7 +252,9 @@ def export(
     asking, patient = connection.about(pid)
     shown = () if kind == "json" else tuple(fetch_details(connection, patient, vault))
     gaps = () if kind == "json" else fetch_gaps(connection, patient, vault)
-    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"), shown, separator, gaps)
+    papers = PatientLogExport(
+        connection, patient, cards, slips, Language(language or "en"), shown, separator, gaps, progress_lines(INDEXING)
+    )
     chain = connection.founding().chain
     if kind == "json":
         data, found = connection.ask(asking, papers.proofs)

@@ -1,5 +1,6 @@
 """`p2pledger vitals`: collect vital signs, anchor them on the chain, file them as records, and prove samples."""
 
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +17,7 @@ from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
     from p2pledger.vitals.collector import StreamMinute
     from p2pledger.vitals.exports import ExportSummary
     from p2pledger.vitals.filing import VitalsFiling
@@ -48,15 +50,11 @@ def serve(
     mqtt_ca: Path | None,
 ) -> None:
     """Receive samples from bedside monitors, and commit to them on the chain once a minute."""
-    import trio
-
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.ledger import open_ledger
     from p2pledger.node.config import Address
-    from p2pledger.service.runner import Runner, Service, prepare_process
-    from p2pledger.vitals.anchors import anchor_all
+    from p2pledger.vitals.process import MonitorInputs, VitalsProcess
     from p2pledger.vitals.senders import AllowedSenders
-    from p2pledger.vitals.server import VitalsService
 
     address, folder, account = Address.parse(listen), vitals_of(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
@@ -65,27 +63,11 @@ def serve(
     allowed = AllowedSenders() if senders is None else AllowedSenders.parse(senders)
     feed = None if mqtt is None else _feed(folder, mqtt, mqtt_password, mqtt_ca)
 
-    async def main(service: Service) -> None:
-        async def anchor() -> None:
-            founding = epochs.charters.founding
-            async with open_ledger(founding, nodes, account, now_s=lambda: now_ms() / 1000, epochs=epochs) as ledger:
-                await anchor_all(ledger, folder)
+    def connect() -> "AbstractAsyncContextManager[LedgerClient]":
+        return open_ledger(epochs.charters.founding, nodes, account, now_s=lambda: now_ms() / 1000, epochs=epochs)
 
-        listeners = await trio.open_tcp_listeners(address.port, host=address.host)
-        host, port = listeners[0].socket.getsockname()[:2]
-        say(f"listening on {host}:{port}")
-        server = VitalsService(folder, now_ms, anchor, say, collector, allowed=allowed)
-        if allowed.note_port(address, connection.home().layout.vitals):
-            say("warning: anybody who reaches this port can add samples to a patient's chart; set --senders")
-        async with service.tasks() as nursery:
-            if feed is not None:
-                nursery.start_soon(feed.run, server.keep)
-            nursery.start_soon(server.run, listeners)
-            await service.until_stopped()
-
-    with folder.taking() as collector:
-        prepare_process()
-        trio.run(Runner().run, main)
+    inputs = MonitorInputs(address, allowed, feed)
+    VitalsProcess(connection.home(), folder, connect, now_ms, say).run(inputs)
 
 
 def _feed(folder: "GatewayFolder", url: str, password_file: Path | None, authority: Path | None) -> "BrokerFeed":
@@ -164,24 +146,19 @@ def file(connection: Connection, beds: Path, patients: Path, one_time: bool, wit
     from p2pledger.cli.records.patients import patients_given
     from p2pledger.node.home.home import read_text
     from p2pledger.vitals.beds import read_stays, unused_columns
-    from p2pledger.vitals.filing import VitalsFiling
+    from p2pledger.vitals.filing import records_to_file
 
     folder, bed_list = vitals_of(connection), read_text(beds, 64 * 1024 * 1024)
     stays, known = read_stays(bed_list, beds.name), patients_given((), patients)
     if unused := unused_columns(bed_list):
         say(f"warning: these columns of {beds.name} are not used: {', '.join(map(repr, unused))}")
-    with folder.filing() as scratch:
-        filing = VitalsFiling(folder, [stay for stay in stays if stay.patient in known])
-        records = scratch / "Observation.ndjson"
-        with records.open("wb") as output:
-            key = connection.organisation().custodian.derived(b"vitals")
-            output.writelines(line + b"\n" for line in filing.observations(key))
+    key, stays = connection.organisation().custodian.derived(b"vitals"), [one for one in stays if one.patient in known]
+    with records_to_file(folder, stays, key) as (filing, records):
         _tell_unfiled(filing)
-        if not records.stat().st_size:
+        if records is None:
             say("there is nothing to file")
-            return
-        _ingest(connection, records, patients, one_time, without_release)
-        filing.remove_filed()
+        else:
+            _ingest(connection, records, patients, one_time, without_release)
 
 
 def _tell_unfiled(filing: "VitalsFiling") -> None:
@@ -221,35 +198,22 @@ def prove(connection: Connection, record: Path, taken: str, target: Path) -> Non
     from p2pledger.consensus.anchor import ReceiptEvidence
     from p2pledger.node.home.home import read_text, write_new
     from p2pledger.primitives.codec import decode
-    from p2pledger.primitives.json_text import read_json
-    from p2pledger.vitals.anchors import PROOF_BYTES_MAX
+    from p2pledger.vitals.anchors import PROOF_BYTES_MAX, minute_with_sample
     from p2pledger.vitals.anchors import prove as write
-    from p2pledger.vitals.observations import ProvenMinute, minutes_in
 
     time_ms = Instant().convert(taken, None, None)
-    parts = read_json(read_text(record, PROOF_BYTES_MAX), "a record")
-    minutes = (decode(ProvenMinute, data, PROOF_BYTES_MAX) for data in minutes_in(parts))
-    covering = [one for one in minutes if _covers(one.stream, time_ms)]
-    if not covering:
+    wanted = minute_with_sample(read_text(record, PROOF_BYTES_MAX), time_ms)
+    if wanted is None:
         raise InvalidInput(
             f"{record} has no provable sample at {taken}. Check the time. Samples from the minute in which a stay "
             "began or ended are filed without a proof"
         )
-    wanted = min(covering, key=lambda one: min(abs(time - time_ms) for time, _, _ in one.stream.readings))
     folder, epochs = vitals_of(connection), connection.epochs()
     evidence = decode(ReceiptEvidence, folder.proof(wanted.number), PROOF_BYTES_MAX)
     if not epochs.reaches(evidence.anchor):  # The home's cache lacks the changes of members since the genesis.
         connection.ask(connection.organisation().account, lambda ledger: ledger.update_epochs())
     write_new(target, write(connection.founding(), epochs.passages_to(evidence.anchor), folder, wanted), 0o600)
     say(f"anybody can check the proof with: p2pledger vitals verify {target.name}")
-
-
-def _covers(stream: "StreamMinute", time_ms: int) -> bool:
-    """Check whether a time lies within a stream's minute. A whole second stands for every instant in it."""
-    from p2pledger.vitals.beds import span_of
-
-    start_ms, end_ms = span_of(stream)
-    return start_ms - (0 if time_ms % 1000 else 999) <= time_ms <= end_ms
 
 
 @vitals.command("verify")

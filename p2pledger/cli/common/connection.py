@@ -160,10 +160,9 @@ def tables_of(connection: Connection) -> "Tables":
 
 def labels_of(connection: Connection) -> "LabelFiles":
     """Open the organisation's label tables for a command."""
-    from p2pledger.custodian.ingest.label_files import LabelFiles
+    from p2pledger.custodian.ingest.label_files import open_labels
 
-    tables = tables_of(connection)
-    return LabelFiles(connection.home().layout.labels, tables, tables.local)
+    return open_labels(connection.home())
 
 
 def cosigner(connection: Connection, text: str) -> "bytes | NamedMember":

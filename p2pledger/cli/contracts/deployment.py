@@ -236,8 +236,9 @@ async def _require_right_words(
 ) -> None:
     """Print a proposed program and raise InvalidInput if it has a wrong word. Line numbers match the output."""
     from p2pledger.cli.contracts.display import show_source
-    from p2pledger.cli.contracts.words import check_words, require_fit_for_version_three
+    from p2pledger.cli.contracts.words import check_words
     from p2pledger.contracts.printer import to_source
+    from p2pledger.sdk.program_words import require_fit_for_version_three
 
     source, comments = to_source(program), "#\n" * len(facts) if session.form == "table" else ""
     try:

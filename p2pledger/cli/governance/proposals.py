@@ -8,11 +8,7 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.receipts import show_receipt
-from p2pledger.cli.governance.proposing import (
-    fresh_membership,
-    propose,
-    visible_membership,
-)
+from p2pledger.cli.governance.proposing import propose
 from p2pledger.cli.governance.vote_warnings import DEEPER_TREE_WARNING, deepens_tree, warn_of_change
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
@@ -52,6 +48,7 @@ def list_proposals(connection: Connection) -> None:
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.proposal_rows import open_proposals
     from p2pledger.client.share_guard import shortages
+    from p2pledger.sdk.proposing import visible_membership
 
     async def work(ledger: "LedgerClient") -> "tuple[Membership, dict[int, str]]":
         found = await visible_membership(ledger)
@@ -133,6 +130,7 @@ def _setting(text: str) -> tuple[str, str]:
 def _vote(connection: Connection, number: int, agrees: bool) -> None:
     from p2pledger.client.share_guard import guard_shares
     from p2pledger.execution.governance import CastVote
+    from p2pledger.sdk.proposing import fresh_membership
 
     async def work(ledger: "LedgerClient") -> "Receipt":
         found = await fresh_membership(ledger)  # This raises a clear error if the chain does not support proposals.

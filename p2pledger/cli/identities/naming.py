@@ -84,20 +84,11 @@ def add_server(connection: Connection, system: str, record_numbers: str | None, 
 
 def _require_no_restrictions_by_id(connection: Connection) -> None:
     """List the patients whose restrictions depend on FHIR ids, and raise InvalidInput if there are any."""
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.home_state import home_state
     from p2pledger.custodian.people.directory import PatientDirectory
-    from p2pledger.custodian.people.record_ids import restricting_by_id
-    from p2pledger.custodian.restore_comparison import wait_for_fresh_state
+    from p2pledger.custodian.people.record_ids import fetch_restricting_by_id
 
-    home, wallet = connection.home(), connection.organisation()
-    if not home.state.is_dir():
-        raise InvalidInput("only a node's state lists the patients' restrictions; run this in your node's home")
-    connection.ask(wallet.account, lambda ledger: wait_for_fresh_state(ledger, home))
-    with home_state(home) as state:
-        pids = [*restricting_by_id(wallet.organisation, state, now_ms())]
-    if pids:
-        numbers = PatientDirectory(_tables(connection), wallet.custodian).references(pids)
+    if pids := fetch_restricting_by_id(connection):
+        numbers = PatientDirectory(_tables(connection), connection.organisation().custodian).references(pids)
         connection.session.show_all([{"patient": numbers[one], "pid": one.hex()} for one in pids], ["patient", "pid"])
         raise InvalidInput(
             f"{counted(len(pids), 'patient has', 'patients have')} hidden a record, a visit or an author, which a new "

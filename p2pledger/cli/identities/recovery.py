@@ -25,9 +25,8 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.client.guardian_status import GuardianStatus
-    from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.identity.guardian_state import RecoveryStart
-    from p2pledger.wallet.guardians import RecoveryRequest, RequestedPlace
+    from p2pledger.wallet.guardians import RecoveryRequest
     from p2pledger.wallet.identities import OpenAs
 
 _FIRST = 1
@@ -90,6 +89,7 @@ def start(
     This begins the delay, during which the old wallet can veto the recovery.
     """
     from p2pledger.wallet import guardians
+    from p2pledger.wallet.recoveries import start_at
 
     asked = read_file(guardians.RecoveryRequest, request_file, connection)
     files = [read_file(guardians.GuardianApproval, path, connection) for path in approvals]
@@ -103,13 +103,7 @@ def start(
     async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
         rows = []
         for place, operation in zip(places, operations, strict=True):
-            persona = held.at(place.organisation)
-            _require_own_key(persona.account, place.key)
-            async with open_as(persona.signing) as ledger:
-                if not await _is_pending(ledger, place):  # An interrupted run may already have started it here.
-                    await ledger.submit(operation)
-                found = await ledger.guardian_status(place.pid)
-            due = found.recovery.due_ms if found.recovery is not None else 0
+            due = await start_at(open_as, held, place, operation)
             rows.append({**place_row(connection, place.organisation, place.pid), "final from": moment(due)})
         return rows
 
@@ -230,28 +224,20 @@ def open_(connection: Connection, card: Path) -> None:
     )
 
 
-async def _is_pending(ledger: "LedgerClient", place: "RequestedPlace") -> bool:
-    """Return whether this recovery has been started at the organisation and is still pending."""
-    try:
-        found = await ledger.guardian_status(place.pid, recovery=place.recovery)
-    except Rejected:  # The key may not even ask, so no recovery has been started for it.
-        return False
-    return found.recovery is not None and found.recovery.progress == "pending"
-
-
 def _draft_beyond_veto(
     connection: Connection, asked: "RecoveryRequest", operations: "list[RecoveryStart]", target: Path | None
 ) -> None:
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import Millis, Nonce
+    from p2pledger.wallet.recoveries import require_own_key
 
     if len(operations) != 1:
         raise InvalidInput("--beyond-veto works for one custodian at a time: choose one with --at NAME")
     (operation,) = operations
     custodian = connection.card(connection.at or _organisation_of(asked, operation.pid).hex())
     persona = connection.wallet().at(custodian.organisation)
-    _require_own_key(persona.account, operation.key)
+    require_own_key(persona.account, operation.key)
     expires = Millis(now_ms() + 12 * 3_600_000)
     cosigners = [current_account(replace(connection, at=custodian.organisation.hex()), custodian)]
     draft = Draft.new(connection.founding().chain, persona.account, Nonce(_FIRST), expires, [operation], cosigners)
@@ -264,13 +250,6 @@ def _draft_beyond_veto(
 
 def _organisation_of(asked: "RecoveryRequest", pid: bytes) -> bytes:
     return next(place.organisation for place in asked.places if place.pid == pid)
-
-
-def _require_own_key(own: bytes, asked: bytes) -> None:
-    if own != asked:
-        raise InvalidInput(
-            f"the request is for key {asked.hex()}, but this wallet has {own.hex()}. Use the wallet that made it"
-        )
 
 
 def _at(connection: Connection) -> bytes:

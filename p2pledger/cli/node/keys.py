@@ -1,18 +1,12 @@
 """`p2pledger keys`: show and rotate a home's keys, and back them up on paper."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.node.home.layout import FOUNDING
 from p2pledger.primitives.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from p2pledger.chain.genesis import Card
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.primitives.crypto import SigningKey
 
 PURPOSES = {
     "account": "signs transactions and the genesis",
@@ -20,10 +14,6 @@ PURPOSES = {
     "node": "carries the links",
     "box": "opens what others seal to this member",
 }
-FOUNDING = "founding-account"
-"""The name of the original account key, which is on the member card. The node still needs this key after 'keys rotate'
-has replaced the key named "account".
-"""
 _NAME = click.argument("name", type=click.Choice([*PURPOSES, FOUNDING]))
 
 
@@ -92,52 +82,19 @@ def restore(connection: Connection, name: str) -> None:
 
     If you have used 'keys rotate', restore 'account' last, because a node must confirm that it is the current key.
     """
-    from p2pledger.hospital.key_rotation import pass_on_key
+    from p2pledger.hospital.key_restore import restore_key
     from p2pledger.node.genesis.ceremony import card_from_json
-    from p2pledger.node.home.home import read_text, replace_file
-    from p2pledger.primitives.crypto import BoxKey, SigningKey
-    from p2pledger.storage.files import create_private
+    from p2pledger.node.home.home import read_text
     from p2pledger.wallet.phrase import secret_of
 
     session = connection.session
     layout = session.layout()
     card = card_from_json(read_text(layout.card), str(layout.card)).card
-    expected = {
-        "account": card.account,
-        FOUNDING: card.account,
-        "consensus": card.validator,
-        "node": card.node,
-        "box": card.box,
-    }[name]
-    seed = secret_of(click.prompt("Phrase", hide_input=True, err=True))
-    if len(seed) != 32:
-        raise InvalidInput("a key's backup phrase has 24 words")
-    public = BoxKey(seed).public if name == "box" else SigningKey(seed).public
-    path = layout.key("account" if name == FOUNDING else name)
-    if public != expected:
-        if name != "account" or not path.exists() or not _is_current_account(connection, card, SigningKey(seed)):
-            raise InvalidInput(
-                f"these words belong to key {public.hex()}, but the {name} key on the member card is {expected.hex()}"
-            )
-        path = layout.account_now  # A backup may have an earlier rotation's key here, which the chain has retired.
-        pass_on_key(connection.home(), SigningKey(seed), connection.organisation().account, "keys restore account")
-        replace_file(path, seed.hex().encode() + b"\n")
-    else:
-        create_private(path, seed.hex().encode() + b"\n")
+    public, path = restore_key(
+        connection, layout, card, name, secret_of(click.prompt("Phrase", hide_input=True, err=True))
+    )
     session.show({"key": name, "public": public, "file": path})
     say("next: p2pledger keys check")
-
-
-def _is_current_account(connection: Connection, card: "Card", account: "SigningKey") -> bool:
-    """Return whether this is the member's current account key on the chain. Raise Unavailable if no node can tell."""
-    from p2pledger.sdk.lookups import account_of
-
-    say("these words do not belong to the key on the member card; checking on the chain whether their key replaced it")
-
-    async def work(ledger: "LedgerClient") -> bool:
-        return await account_of(ledger, card) == account.public
-
-    return connection.ask(account, work)
 
 
 @keys.command("to-token")

@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,7 +12,7 @@ from p2pledger.cli.common.options import require
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.own_node import make_node_check_lines
 from p2pledger.cli.common.progress import step_progress_bar
-from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError
+from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 from p2pledger.sdk.connector import NODE_FORM
 
 if TYPE_CHECKING:
@@ -157,50 +156,16 @@ def drill(
     Example:
       p2pledger member drill /mnt/backup
     """
-    import tempfile
-
-    from p2pledger.custodian import member_backup
-    from p2pledger.custodian.backup import Backups
-    from p2pledger.custodian.restore_drill import check_restored
-    from p2pledger.storage.files import make_folder
+    from p2pledger.custodian.restore_drill import Drill
 
     source = _backup_folder(folder, keys)
     chosen = source.chosen(name).name
-    if not source.vault_sets():
-        raise InvalidInput(member_backup.no_vault_keys(source))
-    if source.lacks_newest_key():
-        say(f"warning: {member_backup.only_older_vault_keys(source)}.")
-    if scratch is not None:
-        make_folder(scratch)
-    with tempfile.TemporaryDirectory(prefix="drill-", dir=scratch) as root, step_progress_bar() as progress:
-        member_backup.restore(source, chosen, Path(root), progress)
-        found = check_restored(Path(root), session.organisation_keys, progress)
-        problems = [*found.problems, *_key_problems(session, Path(root), nodes)]
+    found = Drill(session, session.organisation_keys, nodes, step_progress_bar).run(source, chosen, scratch)
     shown = {"backup": chosen, "height": found.height, "batches": found.batches, "records opened": found.opened}
     session.show(shown | {"database rows": found.rows})
-    if problems:
+    if problems := found.problems:
         raise ProofError(f"this backup would not restore a working member: {'; '.join(problems)}. Back up again")
-    with suppress(ConfigError, OSError):  # A drill needs no home, and need not be run by its owner.
-        if (own := session.layout().vault_backups).is_dir():
-            Backups(own).note_drilled(source.vault_sets()[-1], source.root / "vault")
     say("The backup can be restored." if found.opened else "The backup can be restored. It has no records to open.")
-
-
-def _key_problems(session: CommandContext, root: Path, nodes: tuple[str, ...]) -> list[str]:
-    """Compare the keys of the home that was restored into `root` with today's."""
-    from p2pledger.custodian.backup_checks import load_copy, outdated_keys, retired_keys
-    from p2pledger.node.genesis.files import card_from_json
-    from p2pledger.node.home.home import Layout, read_text
-
-    copy, file = load_copy(root, session.organisation_keys), Layout(session.home).card
-    is_here = file.is_file() and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
-    problems = list(outdated_keys(root, session.home)) if is_here else []
-    if nodes:
-        connection = Connection(session, copy.layout.genesis, nodes, None, None)
-        problems += connection.ask(copy.keys.node, lambda ledger: retired_keys(copy, ledger))
-    elif not is_here:
-        say("The backup's keys were not compared with today's. To do so, give the member's --home, or --node.")
-    return problems
 
 
 @click.command()

@@ -12,7 +12,6 @@ from p2pledger.cli.common.connection import FILE, Connection, tables_of, vault_o
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.erasures import ERASURE, submit
-from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.moved import names_of
@@ -116,6 +115,7 @@ def decide(
     Once you accept it, no reader can decrypt the records any more. Members in vault.replicas are first registered as
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
+    from p2pledger.custodian.ingest.chain_steps import register_replica_holders
     from p2pledger.custodian.service.database import open_tables
     from p2pledger.custodian.service.erasure_letters import ErasureLetters
 

@@ -2,33 +2,30 @@
 
 import csv
 import sys
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import Connection, labels_of, locks_of, vault_of
+from p2pledger.cli.common.connection import Connection, labels_of, vault_of
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.consents.earlier_consents import warn_about_outdated_consents
-from p2pledger.cli.records.patients import Given, patients_given
+from p2pledger.cli.records.patients import patients_given
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import InvalidInput, Unavailable
-from p2pledger.primitives.ids import Bytes16
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.ingest.deposits import Deposited
+    from p2pledger.client.ledger import Receipt
     from p2pledger.custodian.ingest.heirs import HeirRelabeller
     from p2pledger.custodian.ingest.pipeline import IngestRun
-    from p2pledger.custodian.ingest.seal import IngestContext
+    from p2pledger.custodian.ingest.seal import PreparedBatch
     from p2pledger.custodian.ingest.split_by_patient import Charts
     from p2pledger.fhir.spans import ExtractedResource
-    from p2pledger.records.vault import Vault
-    from p2pledger.wallet.keyring import Patient
+    from p2pledger.records.vault import Progress, Vault
 
 ONE_TIME = click.option(
     "--one-time",
@@ -63,42 +60,55 @@ class IngestOptions:
 
 def ingest_files(connection: Connection, files: "Sequence[Path]", options: IngestOptions) -> None:
     """Run an ingest, ask about doubtful patients, and print what was and was not stored."""
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.pipeline import IngestRun
-    from p2pledger.custodian.ingest.split_by_patient import Charts
+    from p2pledger.custodian.ingest.chain_steps import reject_both_modes
+    from p2pledger.custodian.ingest.file_ingest import FileIngest
     from p2pledger.fhir.identity import server_named
 
     one_time, without_release = options.one_time, options.without_release
-    _reject_both_modes(one_time, without_release)
+    reject_both_modes(one_time, without_release)
     given = patients_given(options.patients, options.table)
     source = server_named(options.source) if options.source else ""
     with _listing(options.list_file) as on_left_out:
-        charts = Charts(connection.home().layout.root, on_left_out, source)
-        with progress_bar("reading") as report:
-            charts.read(files, report)
-        for warning in charts.missing_pages():
-            say(f"warning: {warning}")
-        chosen = _chosen(charts, given)
-        custodian = connection.organisation()
-        vault = vault_of(connection, custodian)
-        _confirm_patients(vault, charts, {name: pid for name, (pid, _) in chosen.items()}, source, options.yes)
-        origin, people = origin_of(connection, vault, chosen, one_time, without_release)
-        origin = replace(origin, source=source)
-        taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault), locks_of(connection))
+        ingest = FileIngest(connection, TerminalOperator(connection, options.yes), one_time, without_release)
+        ingest.store_records(files, given, source, on_left_out)
 
-        async def commit(ledger: "LedgerClient") -> None:
-            await register_replica_holders(connection, ledger)
-            with progress_bar("sealing") as report:
-                await taking.take(ledger, people, report)
 
-        connection.ask(custodian.account, commit)
-        _show(connection, charts, taking)
-        report_heirs(taking.heirs)
-        warn_about_outdated_consents(connection, vault, {operation.pid for operation, _ in taking.committed})
-        if one_time:
-            batches = [*(one.batch_id for one, _ in taking.committed), *taking.known]
-            versions = undeposited_versions(connection, vault, [one.pid for one in people.values()], batches)
-            deposit_all(connection, vault, [*batches, *versions])
+@dataclass(frozen=True, slots=True)
+class TerminalOperator:
+    """Asks an ingest's questions at the terminal, and prints its results."""
+
+    connection: Connection
+    yes: bool
+
+    def open_vault(self) -> "Vault":
+        return vault_of(self.connection, self.connection.organisation())
+
+    def progress_bar(self, title: str) -> "AbstractContextManager[Progress]":
+        return progress_bar(title)
+
+    def confirm_patient(self, mismatch: str) -> None:
+        _confirm_same_patient(mismatch, self.yes)
+
+    def confirm_documents(self, vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]") -> None:
+        confirm_cda_patients(vault, pid, items, self.yes)
+
+    def show_records(self, vault: "Vault", charts: "Charts", run: "IngestRun") -> None:
+        _show(self.connection, charts, run)
+        report_heirs(run.heirs)
+        warn_about_outdated_consents(self.connection, vault, {operation.pid for operation, _ in run.committed})
+
+    def show_document(self, made: "PreparedBatch", receipt: "Receipt", heirs: "HeirRelabeller") -> None:
+        (entry,) = made.manifest.entries
+        row = {
+            "record": str(made.manifest.ref(0)),
+            "pid": made.operation.pid,
+            "media type": entry.media_type,
+            "labels": list(entry.labels),
+            "height": receipt.executed.receipt.height,
+        }
+        self.connection.session.show_all([row], list(row))
+        report_heirs(heirs)
+        say("committed, proven")
 
 
 @contextmanager
@@ -146,18 +156,6 @@ def report_heirs(heirs: "HeirRelabeller") -> None:
         )
 
 
-def _confirm_patients(vault: "Vault", charts: "Charts", pids: "Mapping[str, bytes]", source: str, yes: bool) -> None:
-    """Check each patient's records against the chart that they are to go into."""
-    from p2pledger.custodian.ingest.fhir_patients import patient_mismatch
-
-    described = set(charts.described)
-    for name, pid in pids.items():
-        identifying = charts.identifying(name)
-        if name in described or len(identifying) < charts.records(name):  # Only FHIR records have an id.
-            _confirm_same_patient(patient_mismatch(vault, pid, name, charts.server(name) or source), yes)
-        confirm_cda_patients(vault, pid, charts.whole(name) if charts.has_attached_documents else identifying, yes)
-
-
 def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", yes: bool) -> None:
     """Ask about each document that seems to be about somebody else, and warn if one cannot be checked."""
     from p2pledger.custodian.ingest.cda_patients import check_cda_patients
@@ -171,74 +169,12 @@ def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedR
         _confirm_same_patient(message, yes)
 
 
-def _confirm_same_patient(said: str | None, yes: bool) -> None:
+def _confirm_same_patient(said: str, yes: bool) -> None:
     """Ask before adding records of a different patient to a chart. Without a terminal, only warn."""
-    if said is None:
-        return
     if yes or not sys.stdin.isatty():
         say(f"warning: {said}")
     elif not click.confirm(f"{said[0].upper()}{said[1:]}. Is this the same person?", err=True):
         raise InvalidInput("cancelled; nothing was ingested")
-
-
-def origin_of(
-    connection: Connection,
-    vault: "Vault",
-    given: "Mapping[str, tuple[bytes, bytes | None]]",
-    one_time: bool,
-    without_release: bool,
-) -> "tuple[IngestContext, dict[str, Patient]]":
-    """Return the keys and labelling rules for an ingest, and the given patients as they are registered on the chain."""
-    from p2pledger.custodian.ingest.commit import capsules_of, one_time_of, patient_of
-    from p2pledger.custodian.ingest.context import ingest_context
-
-    _reject_both_modes(one_time, without_release)
-    custodian = connection.organisation()
-    judges = labels_of(connection).policy()
-
-    async def known(ledger: "LedgerClient") -> "tuple[IngestContext, dict[str, Patient]]":
-        capsules = None if without_release else await (one_time_of if one_time else capsules_of)(ledger)
-        if capsules is None and not without_release:
-            raise Unavailable(
-                "E_KEY_EPOCH: there is no threshold key yet, so no reader could ever decrypt these records. Wait for "
-                "the validators' key ceremony, or use --one-time or --without-release"
-            )
-        people = {name: await patient_of(ledger, pid, box) for name, (pid, box) in given.items()}
-        return await ingest_context(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
-
-    return connection.ask(custodian.account, known)
-
-
-def _reject_both_modes(one_time: bool, without_release: bool) -> None:
-    if one_time and without_release:
-        raise InvalidInput("use either --one-time or --without-release")
-
-
-def _chosen(charts: "Charts", given: Given) -> "dict[str, tuple[bytes, bytes | None]]":
-    """Return the patients to ingest, by FHIR id. Raise InvalidInput if it is unclear which patient is meant."""
-    from p2pledger.fhir.subjects import UNKNOWN
-
-    about = set(charts.patients)
-    if None in given:
-        meant = charts.described or sorted(about)
-        if len(meant) > 1:
-            shown = " and ".join(meant[:3]) + (f" and {len(meant) - 3} more" if len(meant) > 3 else "")
-            raise InvalidInput(f"the files are about {shown}: use --patient FHIR-ID=PID for each")
-        if not meant:
-            raise InvalidInput("no record in these files refers to a patient")
-        if meant == [UNKNOWN]:
-            raise InvalidInput(
-                "these files do not identify their patient by id or identifier. If all their records are about this "
-                f"patient, use --patient '{UNKNOWN}=CARD'"
-            )
-        return {meant[0]: given[None]}
-    chosen = {name: who for name, who in given.items() if name in about}
-    if not chosen:
-        raise InvalidInput("these files have no record of the given patients")
-    if len(chosen) < len(given):
-        missing = sorted(str(name) for name in given if name not in chosen)
-        say(f"{len(missing)} of the given patients are not in these files: {', '.join(missing[:3])}")
-    return chosen
 
 
 def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None:
@@ -298,59 +234,3 @@ def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None
     for why, reason in charts.left_out.items():
         say(f"left out: {why}: {reason}")
     say("committed, proven. 'record list BATCH --compartments' shows what a consent can name")
-
-
-def undeposited_versions(
-    connection: Connection, vault: "Vault", people: "Iterable[bytes]", but: "Collection[bytes]" = ()
-) -> "list[bytes]":
-    """Return these patients' batches of relabelled or resealed records whose one-time secrets are not deposited."""
-    from p2pledger.custodian.ingest.deposits import undeposited
-
-    chart = (one for pid in people for one in vault.chart(pid) if one.batch_id not in but)
-    sealed = [one.batch_id for one in chart if one.change == "relabelled" or any(x.original for x in one.entries)]
-
-    async def work(ledger: "LedgerClient") -> "list[bytes]":
-        return await undeposited(ledger, vault, sealed)
-
-    return connection.ask(connection.organisation().account, work) if sealed else []
-
-
-def deposit_all(connection: Connection, vault: "Vault", batches: "Iterable[bytes]") -> None:
-    """Deposit key shares with the validators, for each record batch that is encrypted with one-time secrets."""
-    from p2pledger.custodian.ingest.deposits import with_one_time_secrets
-
-    deposit_batches(connection, vault, with_one_time_secrets(vault, batches))
-
-
-def deposit_batches(connection: Connection, vault: "Vault", batches: "list[bytes]") -> "list[Deposited]":
-    """Deposit the shares, and report who has not acknowledged them. Raise Unavailable if too few have."""
-    from p2pledger.custodian.ingest.deposits import demand_enough, deposit
-
-    async def work(ledger: "LedgerClient") -> "list[Deposited]":
-        return [await deposit(ledger, vault, batch_id) for batch_id in batches]
-
-    found = connection.ask(connection.organisation().account, work)
-    for done in found:
-        demand_enough(done)
-        missing = [one for one in done.custody if one.reason]
-        say(
-            f"batch {done.batch_id.hex()}: "
-            f"{counted(len(done.custody) - len(missing), 'validator has', 'validators have')} acknowledged the shares "
-            f"of {counted(done.records, 'record')}; any {done.threshold} of them can release a record"
-        )
-        for one in missing:
-            say(f"warning: {one.organisation} has acknowledged {one.acknowledged}: {one.reason}")
-    return found
-
-
-async def register_replica_holders(connection: Connection, ledger: "LedgerClient") -> None:
-    """Register the members in `vault.replicas` on the chain as replica holders, and report the newly
-    registered ones.
-    """
-    from p2pledger.custodian.daemon import replica_holder_names
-    from p2pledger.custodian.ingest.commit import register_holders
-
-    names = replica_holder_names(connection.home())
-    custodian = connection.organisation().custodian.organisation
-    for keeper in await register_holders(ledger, custodian, list(names)):
-        say(f"{names[Bytes16(keeper)]} is registered as a holder of copies, and will certify erasures")

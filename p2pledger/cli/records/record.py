@@ -12,10 +12,8 @@ from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, ref_of
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import Code, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.records.manifest import Manifest
     from p2pledger.records.version_history import Lineage
@@ -85,27 +83,12 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
 @with_connection
 def open_(connection: Connection, ref: str, target: Path | None, offline: bool) -> None:
     """As the custodian, decrypt a record in this home's vault and check it against the chain."""
-    from p2pledger.client.fresh import Stale, fresh_state
-    from p2pledger.custodian.erasure import erased_part
-    from p2pledger.custodian.ingest.commit import committed_root
-    from p2pledger.health import state_keys
+    from p2pledger.custodian.own_reads import unerased_root
     from p2pledger.node.home.home import write_new
 
     name = ref_of(ref)
     custodian = connection.organisation()
-
-    async def work(ledger: "LedgerClient") -> bytes:
-        root = await committed_root(ledger, name)
-        try:
-            _, erased = await fresh_state(ledger, state_keys.erased(name.batch_id))
-        except Stale as error:
-            error.add_note("--offline opens the record without asking whether it is erased")
-            raise
-        if erased is not None and name.index in (erased_part(name.batch_id, erased).indices or [name.index]):
-            raise Rejected(Code.E_ERASED, f"record {name} is erased; 'erase recheck' deletes whatever is left of it")
-        return root
-
-    root = None if offline else connection.ask(custodian.account, work)
+    root = None if offline else connection.ask(custodian.account, lambda ledger: unerased_root(ledger, name))
     data = vault_of(connection, custodian).open_record(name, root)
     if target is None:
         sys.stdout.buffer.write(data)

@@ -6,14 +6,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.records.ingesting import (
-    ONE_TIME,
-    WITHOUT_RELEASE,
-    YES,
-    IngestOptions,
-    deposit_batches,
-    ingest_files,
-)
+from p2pledger.cli.records.ingesting import ONE_TIME, WITHOUT_RELEASE, YES, IngestOptions, ingest_files
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 
@@ -84,6 +77,8 @@ def deposit(connection: Connection, batch: bytes) -> None:
     Use this after an interruption, or if some validators were down. Exits with status 75 if too few of them have
     acknowledged their shares.
     """
+    from p2pledger.custodian.ingest.chain_steps import deposit_batches
+
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
     if not vault.has_batch(batch):

@@ -215,8 +215,8 @@ def get(
     from p2pledger.custodian.service.release_judge import WITHHELD
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
-    from p2pledger.records.reader import OwnVault, RecordMismatch, read_records, read_unrefused, tell
-    from p2pledger.sdk.record_access import tickets_of
+    from p2pledger.records.reader import OwnVault, read_records, read_unrefused
+    from p2pledger.sdk.record_access import alerting, tickets_of
 
     reader, tickets = connection.persona(), tickets_of(connection)
     if access_id is None:
@@ -228,15 +228,11 @@ def get(
 
     async def work(ledger: "LedgerClient") -> "tuple[ReadResult, dict[RecordRef, Code]]":
         source = _judged_vault(connection, ledger) if isinstance(found, OwnVault) else found
-        try:
+        async with alerting(ledger, ticket, say):
             with progress_bar("opening") as report:
                 if refs:
                     return await read_records(ledger, source, ticket, wanted, report), {}
                 return await read_unrefused(ledger, source, ticket, {Code.E_ERASED, *WITHHELD}, report)
-        except RecordMismatch as error:
-            await tell(ledger, ticket, error)
-            say(f"an integrity alert about record {error.ref} is on the chain")
-            raise
 
     reading, refused = connection.ask(reader.signing, work)
     _write_records(reading, folder)

@@ -1,26 +1,21 @@
 """`p2pledger record relabel` and `record reseal`: commit new versions of records with new labels or new keys."""
 
 from collections import Counter
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import Connection, labels_of, locks_of, vault_of, with_connection
+from p2pledger.cli.common.connection import Connection, labels_of, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex, MonthsValue
-from p2pledger.cli.records.ingesting import deposit_all, origin_of, undeposited_versions
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Sequence
 
-    from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.relabelling import Relabelled
-    from p2pledger.custodian.ingest.renewal import Renewal
-    from p2pledger.custodian.ingest.stay_copies import StayCopies
     from p2pledger.records.vault import Vault
 
 
@@ -62,9 +57,10 @@ def relabel(
     """
     from p2pledger.custodian.ingest import relabelling
     from p2pledger.custodian.ingest.renewal import withhold_outdated
+    from p2pledger.custodian.ingest.renewal_run import RenewalRun, supports_versions
     from p2pledger.health.records.versions import RecordSupersede
 
-    knows_versions = _supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
+    knows_versions = supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
     if renew and not knows_versions:
         raise InvalidInput(
             "--renew needs protocol version 2, which supports record versions. Until the chain is upgraded, use "
@@ -73,11 +69,11 @@ def relabel(
     vault = vault_of(connection, connection.organisation())
     find = partial(relabelling.relabelled, also_less=True) if also_less else relabelling.reinherited
     judge = partial(find, vault, judges=labels_of(connection).policy(), tells_reasons=knows_versions)
-    people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
-    changed, may_lose = _judge_all(judge, people), also_less or less_inherited
+    run = RenewalRun(connection, vault, _people(vault, pid), progress_bar)
+    changed, may_lose = run.judge_all(judge), also_less or less_inherited
     found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:
-        withhold_outdated(vault, found, _wanted_copies(connection, vault, people))
+        withhold_outdated(vault, found, run.wanted_copies())
     withheld = vault.withheld()
     _preview(connection, found, withheld)
     if unlisted := len(changed) - len(found):
@@ -86,56 +82,18 @@ def relabel(
             "Use --less-inherited to list such records"
         )
     if renew:
-        _renew(connection, vault, people, found, may_lose, judge)
-        _renew_copies(connection, vault, people, one_time=False)
+        run.relabel(found, judge, also_less=may_lose)
     elif open_ones := sum(one.is_more_sensitive and str(one.ref) not in withheld for one in found):
         say(
             f"{counted(open_ones, 'of them is', 'of them are')} still covered by consents for less sensitive records. "
             f"Use --{'renew' if knows_versions else 'withhold'} to stop that"
         )
-    if knows_versions and not renew and (stays := _wanted_copies(connection, vault, people)):
+    if knows_versions and not renew and (stays := run.wanted_copies()):
         say(f"{counted(len(stays), 'stay needs', 'stays need')} a new reduced copy. Use --renew to make that")
 
 
-def _stay_copies(connection: Connection, vault: "Vault") -> "StayCopies":
-    from p2pledger.custodian.ingest.chart_labels import ChartLabeller
-    from p2pledger.custodian.ingest.stay_copies import StayCopies
-
-    return StayCopies(ChartLabeller(vault, labels_of(connection).policy()))
-
-
-def _wanted_copies(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> "list[Relabelled]":
-    copies = _stay_copies(connection, vault)
-    return [one for pid in people for one in copies.wanted([*vault.chart(pid)])]
-
-
-def _renew_copies(connection: Connection, vault: "Vault", people: "Sequence[bytes]", *, one_time: bool) -> None:
-    """Commit the reduced copies of stays that are missing or outdated."""
-    if stays := _wanted_copies(connection, vault, people):
-        renewal, copies = _renewal(connection, vault, stays, one_time, False), _stay_copies(connection, vault)
-        count = connection.ask(connection.organisation().account, partial(renewal.commit_copies, copies=copies))
-        say(f"{counted(count, 'stay has', 'stays have')} a new reduced copy")
-
-
-def _renewal(
-    connection: Connection, vault: "Vault", found: "Sequence[Relabelled]", one_time: bool, without_release: bool
-) -> "Renewal":
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.renewal import Renewal
-
-    given = {one.batch.pid.hex(): (one.batch.pid, None) for one in found}
-    origin, named = origin_of(connection, vault, given, one_time, without_release)
-    patients = {bytes.fromhex(name): patient for name, patient in named.items()}
-    return Renewal(vault, replicas_of(connection.home(), vault), locks_of(connection), origin, patients)
-
-
-def _judge_all(judge: "Callable[[bytes], Iterable[Relabelled]]", people: "Sequence[bytes]") -> "list[Relabelled]":
-    found: list[Relabelled] = []
-    with progress_bar("judging") as report:
-        for done, person in enumerate(people, start=1):
-            found += judge(person)
-            report(done, len(people))
-    return found
+def _people(vault: "Vault", pid: bytes | None) -> list[bytes]:
+    return [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
 
 
 def _preview(connection: Connection, found: "Sequence[Relabelled]", withheld: frozenset[str]) -> None:
@@ -169,76 +127,6 @@ def _effect(one: "Relabelled") -> str:
     return "visible" if one.labels == ("N",) else "less sensitive"
 
 
-def _supports_versions(connection: Connection) -> bool:
-    """Ask the nodes whether the chain's protocol version supports record versions."""
-    from p2pledger.client.fresh import has_operation
-    from p2pledger.health.records.versions import RecordSupersede
-
-    async def work(ledger: "LedgerClient") -> bool:
-        return await has_operation(ledger, RecordSupersede)
-
-    return connection.ask(connection.organisation().account, work)
-
-
-def _renew(
-    connection: Connection,
-    vault: "Vault",
-    people: "Sequence[bytes]",
-    found: "Sequence[Relabelled]",
-    also_less: bool,
-    judge: "Callable[[bytes], Iterable[Relabelled]]",
-) -> None:
-    is_released = any(one.entry.capsule is not None for one in found)
-    renewed = _commit_interrupted(connection, vault, people, found)
-    renewed |= _new_versions(
-        connection, vault, found, also_less, one_time=False, without_release=not is_released, judge=judge
-    )
-    say(
-        f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} with the current "
-        "labels, proven"
-    )
-
-
-def _commit_interrupted(
-    connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]"
-) -> dict[bytes, int]:
-    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch."""
-    from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.renewal import commit_interrupted
-
-    replicas = replicas_of(connection.home(), vault)
-    work = partial(commit_interrupted, vault=vault, replicas=replicas, people=people, found=found)
-    renewed, ingested = connection.ask(connection.organisation().account, work)
-    for batch_id in ingested:
-        say(f"committed batch {batch_id.hex()}, whose ingest had been interrupted")
-    return renewed
-
-
-def _new_versions(
-    connection: Connection,
-    vault: "Vault",
-    found: "Sequence[Relabelled]",
-    also_less: bool,
-    *,
-    one_time: bool,
-    without_release: bool,
-    excluding: int | None = None,
-    judge: "Callable[[bytes], Iterable[Relabelled]] | None" = None,
-) -> dict[bytes, int]:
-    """Commit new versions with a progress bar. Return the number of records in each new batch."""
-    from p2pledger.custodian.ingest.renewal import by_patient
-    from p2pledger.custodian.ingest.resealing import prepared_for
-
-    if not found:
-        return {}
-    renewal = _renewal(connection, vault, found, one_time, without_release)
-    if excluding is not None:
-        renewal = replace(renewal, origin=prepared_for(renewal.origin, by_patient(found), excluding))
-    with progress_bar("sealing") as report:
-        work = partial(renewal.commit_versions, found=found, judge=judge, report=report, also_less=also_less)
-        return connection.ask(connection.organisation().account, work)
-
-
 @click.command("reseal")
 @click.argument("pid", required=False, type=Hex(16))
 @click.option("--one-time", is_flag=True, help="Use one-time secrets again, shared among the current validators.")
@@ -270,41 +158,18 @@ def reseal(
     Earlier versions with different content are not re-encrypted. Once too few of their shares are left, only you and
     the patient can decrypt them.
     """
-    from p2pledger.client.threshold_keys import newest_table
-    from p2pledger.custodian.ingest.resealing import (
-        earlier_with_one_time_secrets,
-        lasting_into,
-        with_one_time_secrets,
-        with_shares,
-    )
+    from p2pledger.custodian.ingest.renewal_run import RenewalRun, supports_versions
 
-    if not _supports_versions(connection):
+    if not supports_versions(connection):
         raise InvalidInput(
             "resealing needs protocol version 2, which supports record versions. Upgrade the chain first; see 'chain "
             "upgrade'"
         )
     vault = vault_of(connection, connection.organisation())
-    newest = connection.ask(connection.organisation().account, newest_table) if one_time else None
-    table = None if newest is None else newest.number
-    people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
-    if months is not None:
-        found = [one for each in people for one in lasting_into(vault, each, months[0])]
-    elif everything:
-        found = [one for each in people for one in with_shares(vault, each)]
-    else:
-        found = [one for each in people for one in with_one_time_secrets(vault, each, table)]
-    renewed = _commit_interrupted(connection, vault, people, found)
-    first = None if months is None else months[0]
-    renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
-    _renew_copies(connection, vault, people, one_time=one_time)
-    if one_time:
-        deposit_all(connection, vault, [*renewed, *undeposited_versions(connection, vault, people, renewed)])
-    say(
-        f"{counted(sum(renewed.values()), 'record is', 'records are')} resealed, proven"
-        if renewed
-        else "no record needs to be resealed"
-    )
-    earlier = [{"earlier version": ref} for each in people for ref in earlier_with_one_time_secrets(vault, each, table)]
+    run = RenewalRun(connection, vault, _people(vault, pid), progress_bar, one_time)
+    count, refs = run.reseal(None if months is None else months[0], everything=everything)
+    say(f"{counted(count, 'record is', 'records are')} resealed, proven" if count else "no record needs to be resealed")
+    earlier = [{"earlier version": ref} for ref in refs]
     if earlier or connection.session.form != "table":
         connection.session.show_all(earlier, ["earlier version"])
     if earlier:

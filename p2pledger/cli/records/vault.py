@@ -1,25 +1,21 @@
 """`p2pledger vault`: serve, audit and repair the store of encrypted records and its replicas."""
 
 import re
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, home_vault, tables_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, home_vault, with_connection
 from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.records.ingesting import register_replica_holders
 from p2pledger.client.plurals import counted
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.daemon import ServiceInstance
-    from p2pledger.custodian.repair import VaultRepairReport
     from p2pledger.node.home.home import Home
     from p2pledger.vault.replicas import Replicas
 
@@ -182,22 +178,9 @@ def audit(connection: Connection, sample: int) -> None:
     Example:
       p2pledger vault audit --sample 200
     """
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.audit_result import note_audit
-    from p2pledger.custodian.daemon import committed_batches, require_fresh_state
+    from p2pledger.custodian.repair_run import run_audit
 
-    home = connection.home()
-    ours = home_vault(connection, home)
-    try:
-        connection.ask(connection.anybody(), partial(require_fresh_state, home=home))
-    except Unavailable as error:
-        say(f"warning: the audit cannot detect the loss of the newest batches: {error}")
-    committed = committed_batches(home)
-    if committed is None:
-        say("this home has no state store, so the audit cannot detect missing batches")
-    unlisted = sorted(set(committed or ()).difference(ours.batches()))
-    findings = _run(_replicas(connection).audit, ours.wanted(), sample, unlisted)
-    note_audit(tables_of(connection), findings, now_ms())
+    findings, unlisted = run_audit(connection, home_vault(connection, connection.home()), sample)
     rows = [
         {
             "holder": one.holder,
@@ -230,33 +213,9 @@ def repair(connection: Connection, restore: bool) -> None:
 
     The command first checks each batch on the chain, so erased records stay erased.
     """
-    from p2pledger.custodian.daemon import committed_batches, require_fresh_state
-    from p2pledger.custodian.repair import nothing_erased, proven_erased, repair_vault
-    from p2pledger.custodian.store_places import StorePlace
+    from p2pledger.custodian.repair_run import run_repair
 
-    if restore:
-        StorePlace.own(connection.home()).begin_again()
-    organisation, ours = connection.organisation(), home_vault(connection, connection.home())
-    home, replicas = connection.home(), _replicas(connection)
-
-    def listed() -> list[bytes]:
-        """Return the batches on the chain. Those that no replica has must be reported as lost."""
-        return (committed_batches(home) or []) if restore else []
-
-    async def work(ledger: "LedgerClient") -> "VaultRepairReport":
-        await register_replica_holders(connection, ledger)
-        if restore:
-            try:
-                await require_fresh_state(ledger, home)
-            except Unavailable as error:
-                say(f"warning: the repair cannot detect the loss of the newest batches: {error}")
-        known = [*await replicas.known(), *listed()] if restore else ()
-        return await repair_vault(ours, organisation.custodian, replicas, partial(proven_erased, ledger), known)
-
-    if replicas.holders:
-        done = connection.ask(organisation.account, work)
-    else:
-        done = _run(repair_vault, ours, organisation.custodian, replicas, nothing_erased, listed())
+    done = run_repair(connection, progress_lines(INDEXING), restore=restore)
     mended = done.mended
     connection.session.show(
         {

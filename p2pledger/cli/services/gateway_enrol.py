@@ -8,10 +8,10 @@ import click
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.output import CommandContext, progress_bar, say, with_session
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.gateway.bulk_enrolment import Finding, Position
+    from p2pledger.gateway.bulk_enrolment import Finding
 
 
 @click.command("enrol")
@@ -39,10 +39,8 @@ def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None
     """
     import trio
 
-    from p2pledger.gateway.bulk_enrolment import BulkEnrolment, import_enrolment_position
-    from p2pledger.gateway.people.patient_lists import NamedPatients, members_of
+    from p2pledger.gateway.enrolment_run import EnrolmentRun
     from p2pledger.gateway.setup_loader import load_gateway_setup
-    from p2pledger.gateway.wiring import upstream_patients
 
     if ids is not None and group is not None:
         raise click.UsageError("give either --ids or --group")
@@ -53,19 +51,9 @@ def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None
         row = {"record": finding.record, "result": result, "problem": finding.problem}
         session.show_line(row, [*row])
 
-    async def work() -> "Position":
-        with progress_bar("Enrolling patients") as progress:
-            async with upstream_patients(setup) as patients:
-                if patients is None:
-                    raise ConfigError(f"{folder} enrols no patients: it needs overlay mode and overlay.enrol = true")
-                listed = None if named is None else NamedPatients(patients.upstream, named)
-                listed = listed if group is None else await members_of(patients.upstream, group)
-                store = setup.open_store()
-                await trio.to_thread.run_sync(import_enrolment_position, folder, store)
-                return await BulkEnrolment(patients, store, progress, report).run(listed, may_resume=not restart)
-
     try:
-        done = trio.run(work)
+        with progress_bar("Enrolling patients") as progress:
+            done = trio.run(EnrolmentRun(setup, folder, named, group, may_resume=not restart).run, progress, report)
     except Unavailable as error:
         raise Unavailable(f"{error}. Run this command again to continue") from error
     say(

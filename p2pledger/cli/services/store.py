@@ -99,29 +99,11 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
       p2pledger store move --home /var/lib/p2pledger
       p2pledger store move --gateway /var/lib/p2pledger-gateway --back
     """
+    from p2pledger.hospital.store_move import move_stores
     from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.store.move import move_to_files, move_to_server
 
     configure_logs("info", "console", sys.stderr)  # The import of old files logs its progress.
-    first, *gateways = _owners(session, gateway_folder)
-    moved = list["Moved"]()
-    for owner in (first, *(one for one in gateways if one.stores.server)):
-        stores = owner.stores
-        if back or stores.embedded():
-            owner.require_stopped()
-        if back:
-            moved += move_to_files(stores, _progress())
-            say(f"The stores are in {stores.root} now. Remove store.url, and start the services on this machine only.")
-            continue
-        owner.require_keys()
-        moved += move_to_server(
-            stores, functools.partial(owner.import_old_files, stores.file_of(stores.main.name)), _progress()
-        )
-        owner.open_server()
-        say(f"The stores are in {stores.server}. Check it with {stores.command('status')}, and start the services.")
-        if owner.needs_export_store:
-            say("warning: on a database, the gateway refuses bulk exports until its exports.store is set.")
-    _show_moved(session, moved)
+    _show_moved(session, move_stores(_owners(session, gateway_folder), _progress, say, back=back))
 
 
 @store.command()

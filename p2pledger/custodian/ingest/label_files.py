@@ -6,7 +6,9 @@ from pathlib import Path
 
 from p2pledger.custodian.ingest.labelling import PROGRAM_FILE, LabellingPolicy, label_names, label_path
 from p2pledger.custodian.operator_files import FileGroup, OperatorFiles, read_file
+from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.fhir.code_tables import UNCLASSIFIED
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.store.store import Store
 
@@ -37,3 +39,9 @@ class LabelFiles:
     def unclassified(self) -> bytes | None:
         """Return the table of unclassified codes to which new rows should be added, or None for this machine's file."""
         return self.files.unless_edited(UNCLASSIFIED)
+
+
+def open_labels(home: Home) -> LabelFiles:
+    """Open the label tables of the organisation that owns a home."""
+    tables = open_tables(home, custodian_of(home))
+    return LabelFiles(home.layout.labels, tables, tables.local)

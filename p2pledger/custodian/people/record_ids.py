@@ -5,10 +5,14 @@ The chain has only keyed hashes of those ids, so a restriction cannot be matched
 
 from collections.abc import Iterator
 
+from p2pledger.custodian.home_state import home_state
+from p2pledger.custodian.restore_comparison import wait_for_fresh_state
 from p2pledger.health import state_keys
 from p2pledger.health.consent.denials import Denial, denials_of
 from p2pledger.health.enrolment.decisions import consents_of
 from p2pledger.health.identity.directory import identity_of
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sdk.connector import Connector
 from p2pledger.state.view import StateView
 
 
@@ -23,3 +27,13 @@ def restricting_by_id(organisation: bytes, state: StateView, now_ms: int) -> Ite
 
 def _names_ids(denial: Denial) -> bool:
     return bool(denial.part.records or denial.part.encounters or denial.part.authors)
+
+
+def fetch_restricting_by_id(connection: Connector) -> list[bytes]:
+    """Wait until the home's node has a fresh state, and return the patients whose restrictions depend on FHIR ids."""
+    home, wallet = connection.home(), connection.organisation()
+    if not home.state.is_dir():
+        raise InvalidInput("only a node's state lists the patients' restrictions; run this in your node's home")
+    connection.ask(wallet.account, lambda ledger: wait_for_fresh_state(ledger, home))
+    with home_state(home) as state:
+        return [*restricting_by_id(wallet.organisation, state, connection.session.now_ms())]

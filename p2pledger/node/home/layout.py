@@ -3,6 +3,11 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+FOUNDING = "founding-account"
+"""The name of the original account key, which is on the member card. The node still needs this key after 'keys rotate'
+has replaced the key named "account".
+"""
+
 NODE_KEY_NAMES = ("consensus", "node")
 ORGANISATION_KEY_NAMES = ("account", "box")
 KEY_NAMES = (*NODE_KEY_NAMES, *ORGANISATION_KEY_NAMES)

@@ -7,13 +7,14 @@ from textwrap import indent
 
 import pytest
 
-from p2pledger.cli.contracts.words import WORDS, check_words, for_version_three
+from p2pledger.cli.contracts.words import check_words, for_version_three
 from p2pledger.contracts import comparisons
 from p2pledger.contracts.parser import translate
 from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.rules import four, three
+from p2pledger.sdk.program_words import WORDS
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.health.policy_world import EXAMPLES, Governed, deployment, requiring

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from p2pledger import rules
 from p2pledger.cli.records import erase_request
 from p2pledger.custodian.erasure_rows import table_of
-from p2pledger.custodian.ingest import commit
+from p2pledger.custodian.ingest import chain_steps, commit
 from p2pledger.custodian.service.database import tables_beside
 from p2pledger.health.records.erasure import unfinished
 from p2pledger.primitives import limits
@@ -242,7 +242,7 @@ def test_the_commands_keep_the_reduced_copy_of_a_stay_up_to_date(
     town: Town, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     capsules = Ward(tmp_path, Chain(2), False).capsules  # The town has no threshold key.
-    monkeypatch.setattr(commit, "capsules_of", AsyncMock(return_value=capsules))
+    monkeypatch.setattr(chain_steps, "capsules_of", AsyncMock(return_value=capsules))
     patient, home, file = town.enrol("patient.wallet", "patient"), town.as_organisation(), tmp_path / "stay.ndjson"
     file.write_text("\n".join(map(json.dumps, (test_stays.TELLING, test_stays.DELIRIUM))))
     (town.home() / "labels").mkdir()
