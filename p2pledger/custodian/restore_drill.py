@@ -19,7 +19,7 @@ from p2pledger.node.home.home import Home, Layout, existing_home, read_text
 from p2pledger.node.maintenance.resync import Progress
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.records.vault import Vault
-from p2pledger.sdk.connector import Caller, Connector
+from p2pledger.sdk.connector import Connector, ConnectorSession
 from p2pledger.storage.files import make_folder
 from p2pledger.store.settings import Location
 
@@ -45,7 +45,7 @@ class DrillResult:
 class Drill:
     """A rehearsal of a restore, which starts no node and does not touch the running member."""
 
-    session: Caller
+    session: ConnectorSession
     organisation_keys: Path | None
     nodes: tuple[str, ...]
     """The nodes to ask whether the backup's keys are current."""

@@ -9,12 +9,12 @@ from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.key_values import parse_pairs
-from p2pledger.sdk.connector import Caller, Connector
+from p2pledger.sdk.connector import Connector, ConnectorSession
 from p2pledger.sdk.lookups import all_members, member_of, vault_address
 from p2pledger.vault.connection import VaultAddress
 
 
-def load_gateway_setup(session: Caller, folder: Path, overrides: tuple[str, ...] = ()) -> GatewaySetup:
+def load_gateway_setup(session: ConnectorSession, folder: Path, overrides: tuple[str, ...] = ()) -> GatewaySetup:
     """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
     config = load_config(folder, parse_pairs(overrides))
     connection = Connector(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)

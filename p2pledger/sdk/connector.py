@@ -41,7 +41,7 @@ _TIME_S_MAX = 2.0
 """How long to wait for optional information from the nodes, such as the ledger's time, before doing without it."""
 
 
-class Caller(Protocol):
+class ConnectorSession(Protocol):
     """The program that uses a connector: its home, its clock, and its way to reach the user."""
 
     @property
@@ -65,7 +65,7 @@ class Caller(Protocol):
 class Connector:
     """The chain, nodes and identity that a program's options select."""
 
-    session: Caller
+    session: ConnectorSession
     genesis_file: Path | None
     node_texts: tuple[str, ...]
     wallet_file: Path | None
