@@ -40,8 +40,8 @@ from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.emergency_summaries import FollowLinks
 from p2pledger.custodian.service.failover import FailoverReplica
+from p2pledger.custodian.service.link_lookups import FollowLinks, LinkLookups
 from p2pledger.custodian.service.replica_handover import FailoverUpdater
 from p2pledger.custodian.service.request_rules import is_answered_in_outages
 from p2pledger.custodian.upkeep import StoreFacts, Upkeep
@@ -304,7 +304,7 @@ class VaultProcess:
         )
         self._records = partial(RecordService, vault, replicas, alarm=self._note)
         self._dispatcher.fetch_for_keys = self._fetch if settings.own_keys else None
-        self._dispatcher.follow_links = follow_links
+        self._dispatcher.links = None if follow_links is None else LinkLookups(follow_links)
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._survey = partial(survey, tables, custodian, vault)
@@ -437,6 +437,7 @@ class VaultProcess:
         return await self._fetch(caller, question)
 
     async def _fetch(self, caller: Caller, question: FetchRecords) -> RecordsReply:
+        await self._dispatcher.prepare_fetch(caller, question.access_id)
         async with self._gathering:
             records = self._records(self._dispatcher.restricted(self._node.judge, caller))
             reply = await records.fetch(caller.key, question)

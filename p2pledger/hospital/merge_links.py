@@ -8,23 +8,25 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.account_key import current_account
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.daemon import gateways_of
+from p2pledger.custodian.daemon import gateways_of, own_store
 from p2pledger.custodian.deciding_state import NOBODY
 from p2pledger.custodian.people.gateway_addresses import gateway_bases
 from p2pledger.custodian.people.naming import gateway_name
 from p2pledger.custodian.people.naming_record import Naming
 from p2pledger.custodian.service.database import Tables, custodian_of, office_location, open_tables
-from p2pledger.custodian.service.emergency_summaries import FoundLinks
+from p2pledger.custodian.service.link_lookups import NOTE_WAIT_S, FoundLinks
 from p2pledger.custodian.upkeep import emergency_store
 from p2pledger.hospital.derived import overlay_base
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, StoreError
 
-_DANGER = "emergency notes may open despite the ban of a duplicate that only its FHIR server knows"
+_DANGER = "emergency notes and vault records may open despite the restrictions of a duplicate on its FHIR server"
 
 
-async def follow_links(home: Home, tables: Tables, account: SigningKey, pid: bytes, now_ms: int) -> FoundLinks:
+async def follow_links(
+    home: Home, tables: Tables, account: SigningKey, pid: bytes, now_ms: int, wait_s: float = NOTE_WAIT_S
+) -> FoundLinks:
     """Have the home's gateways, if it has any, look for a patient's merges. Raises StoreError or Unavailable."""
     try:
         if not (bases := await gateway_bases(tables, overlay_base(home.config))):
@@ -36,14 +38,14 @@ async def follow_links(home: Home, tables: Tables, account: SigningKey, pid: byt
     except (ImportError, ConfigError, StoreError) as error:  # The gateway's libraries are optional.
         return FoundLinks(failure=f"the FHIR gateway cannot be asked from this machine: {error}")
     enrolment = GatewayEnrolment(home.founding.chain, custodian_of(home), account, tables)
-    return await enrolment.follow_links(bases, outgoing, pid, now_ms)
+    return await enrolment.follow_links(bases, outgoing, pid, now_ms, wait_s)
 
 
 async def check_merge_links(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
-    """Fail if the hospital keeps emergency notes, and this machine cannot ask its FHIR servers for merges."""
+    """Fail if the hospital keeps notes or vault records, and this machine cannot ask its FHIR servers for merges."""
     health = Checkup(home.card.name)
     with suppress(ConfigError, StoreError):  # `check_store` reports these.
-        if (tables := await trio.to_thread.run_sync(_tables_with_notes, home, abandon_on_cancel=True)) is None:
+        if (tables := await trio.to_thread.run_sync(_tables_if_affected, home, abandon_on_cancel=True)) is None:
             return health
         if await gateway_bases(tables, overlay_base(home.config)):
             account = await trio.to_thread.run_sync(current_account, home, abandon_on_cancel=True)
@@ -61,11 +63,12 @@ async def check_merge_links(home: Home, _ledger: LedgerClient | None, now_ms: in
     return health
 
 
-def _tables_with_notes(home: Home) -> Tables | None:
+def _tables_if_affected(home: Home) -> Tables | None:
     if home.organisation_keys is None or not office_location(home).exists():
         return None
     tables = open_tables(home, custodian_of(home))
-    return tables if emergency_store(home, tables, lambda _: False).count() else None
+    has_notes = emergency_store(home, tables, lambda _: False).count()
+    return tables if has_notes or (_has_overlay(home, tables) and any(own_store(home).batches())) else None
 
 
 def _has_overlay(home: Home, tables: Tables) -> bool:

@@ -31,7 +31,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.overlay import Overlay
-from p2pledger.state.view import StateView
+from p2pledger.state.view import NOTHING, StateView
 
 JUDGED = judge.JUDGED
 CURRENT_S = 1.0
@@ -110,6 +110,8 @@ class AskedChain:
     asked_s: float
     refused: frozenset[Case] = frozenset()
     """What the node has said so far that policies refuse."""
+    proxy_rows: StateView = NOTHING
+    """What `PatientJudge.limits_proxy` reads."""
 
     def before(self, uses: tuple[bytes, ...]) -> "AskedChain":
         """Return the chain without these uses of consents."""

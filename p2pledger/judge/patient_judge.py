@@ -21,9 +21,12 @@ from p2pledger.health.consent.denials import Denial, denials_of
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader, serves
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
 from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.proxies import READING
+from p2pledger.health.consent.proxy_limits import is_herself, setting_of
 from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.health.identity.directory import key_owner
 from p2pledger.judge.chain_judge import AskedChain, AskPolicies, Case, CopiedChain, decide_by_rule, rule_before
-from p2pledger.judge.readers import Applicant
+from p2pledger.judge.readers import Applicant, with_identity
 from p2pledger.primitives.errors import Code
 
 
@@ -95,6 +98,8 @@ class PatientJudge:
     def restrict(self, decision: Decision, request: AccessRequest, who: Applicant) -> Decision:
         """Apply the second step to a decision of the chain."""
         rule, reader = self.rule, who.reader
+        if request.labels and request.purpose in READING and not decision.code and self.limits_proxy(who):
+            return Decision(Code.E_LABEL, "proxy")
         if decision.code or decision.basis in ("owner", "proxy") or reader is None:
             return decision
         if rule.held.merged and (denied := self._by_unconfirmed(request, reader)) is not None:
@@ -103,6 +108,16 @@ class PatientJudge:
             return decision
         denial = rule.objection(request, reader, self.setting.time_ms, decision.consent_id)
         return decision if denial is None else denial.decision
+
+    def limits_proxy(self, who: Applicant) -> bool:
+        """Return whether a duplicate that the chain has not merged withholds sensitive records from this proxy."""
+        if not (duplicates := [one.pid for one in self.unconfirmed]):
+            return False
+        state = self.chain.state if isinstance(self.chain, CopiedChain) else self.chain.proxy_rows
+        owner = key_owner(who.account, with_identity(who.identity, state))
+        if owner is None or is_herself(self.rule.held.pid, owner.id, state):
+            return False
+        return any(setting_of(one, owner.id, state) == "withheld" for one in duplicates)
 
     def _by_unconfirmed(self, request: AccessRequest, reader: Reader) -> Decision | None:
         """Return the denial that the chain would give if it had merged all her identities, if they are its cause."""

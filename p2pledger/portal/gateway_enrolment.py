@@ -10,7 +10,7 @@ from urllib.parse import quote
 import trio
 
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.emergency_summaries import FoundLinks
+from p2pledger.custodian.service.link_lookups import NOTE_WAIT_S, FoundLinks
 from p2pledger.custodian.service.link_preview import identifiers_of_group, preview_links
 from p2pledger.http.client import RESPONSE_BYTES_MAX
 from p2pledger.http.outgoing import Outgoing
@@ -33,8 +33,6 @@ from p2pledger.wallet.keyring import Custodian
 
 T = TypeVar("T")
 SIGNED_FOR_MS = 5 * 60_000
-_LINKS_S = 5.0
-"""How long an emergency waits to learn of a merge that only the FHIR server knows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +49,9 @@ class GatewayEnrolment:
         await gateway.send(self._signed(ENROL_TARGET + quote(number, safe=""), now_ms))
 
     async def follow_links(
-        self, servers: Sequence[Sequence[str]], outgoing: Outgoing, pid: bytes, now_ms: int
+        self, servers: Sequence[Sequence[str]], outgoing: Outgoing, pid: bytes, now_ms: int, wait_s: float = NOTE_WAIT_S
     ) -> FoundLinks:
-        """Look for a patient's merges on each FHIR server, so that a duplicate's ban on emergency access holds.
+        """Look for a patient's merges on each FHIR server, so that a duplicate's restrictions hold.
 
         `servers` has the base URLs of each server's gateways, of which one has to answer. Each is asked both to have
         the links recorded and to report them, since recording can fail or hang. Raises StoreError or Unavailable.
@@ -80,7 +78,7 @@ class GatewayEnrolment:
             if all(finished.intersection(bases, found) for bases in servers):
                 limit.cancel()
 
-        with trio.move_on_after(_LINKS_S) as limit:
+        with trio.move_on_after(wait_s) as limit:
             async with trio.open_nursery() as nursery:
                 for base in failures:
                     nursery.start_soon(ask, base)

@@ -1,6 +1,7 @@
 """Commands that read records: `record index`, `ask` and `get` for readers, `handover` and `export` for patients."""
 
 import sys
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -334,11 +335,21 @@ def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None
 def _judged_vault(connection: Connection, ledger: "LedgerClient") -> "Source":
     """Return this home's vault, with the safeguards that its service would apply to the client's reader."""
     from p2pledger.custodian.service.database import open_tables
+    from p2pledger.custodian.service.link_lookups import FoundLinks, LinkLookups
     from p2pledger.custodian.service.release_judge import JudgedVault
+    from p2pledger.hospital.merge_links import follow_links
+
+    async def follow(pid: bytes, wait_s: float) -> FoundLinks:
+        return await follow_links(connection.home(), tables, own.account, pid, ledger.time.now_ms(), wait_s)
+
+    @cache  # A long chart takes several lookups.
+    def warn(failure: str) -> None:
+        say(f"warning: the FHIR server was not checked for a new merge with a duplicate: {failure}")
 
     own = connection.organisation()
     tables = open_tables(connection.home(), own.custodian)
-    return JudgedVault(vault_of(connection, own), own.custodian, tables, ledger.as_account(own.account), ledger.account)
+    vault, lookup = vault_of(connection, own), LinkLookups(follow, warn).for_records
+    return JudgedVault(vault, own.custodian, tables, ledger.as_account(own.account), ledger.account, lookup)
 
 
 def _wanted(

@@ -16,6 +16,7 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.enrolment_rows import COPIED
+from p2pledger.custodian.service.link_lookups import following
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.vault import Vault
@@ -48,6 +49,9 @@ class ChartDiscovery:
         pids = await self.identities.holders(identifiers) if request.pid is None else [request.pid]
         # Without a match, ask the node as for a closed chart, so that the answer takes about as long.
         for pid in pids or [_NOBODY]:
+            with following(None):  # Links only restrict, and waiting for them would reveal a closed chart.
+                if await self._coverage_if_open(reader, request, Bytes16(pid)) is None:
+                    continue
             coverage = await self._coverage_if_open(reader, request, Bytes16(pid))
             if coverage is None:
                 continue

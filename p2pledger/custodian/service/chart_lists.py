@@ -313,11 +313,12 @@ class ChartLists:
 
         Only some purposes of use may read superseded versions. Raises Unavailable or StoreError.
         """
+        judge = await self._judge(reader, request.pid, colleague)
         async with self._listing:
             chart, manifests = await self._chart(request.pid, with_earlier=request.purpose in OLD_VERSION_PURPOSES)
             refs = Lineage(manifests).all_of(request.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
-            preview = await self._preview(await self._judge(reader, request.pid, colleague), request, manifests)
+            preview = await self._preview(judge, request, manifests)
             parts = await self._parts(preview, chart) if chart.entries else []
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         allowed = {chart.entries[place].ref for part in parts for place in part.places}

@@ -26,11 +26,12 @@ from p2pledger.custodian.service.consent_explanations import ConsentExplainer
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.emergency_summaries import FollowLinks, Summaries
+from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.judge_requests import JudgeRequests
+from p2pledger.custodian.service.link_lookups import LinkLookups, Lookup, following
 from p2pledger.custodian.service.link_preview import preview_links
 from p2pledger.custodian.service.numbered_records import find_numbered
 from p2pledger.custodian.service.patient_index import PeopleTable
@@ -52,6 +53,7 @@ from p2pledger.custodian.service.staff import Staff
 from p2pledger.custodian.service.staff_finder import StaffFinder
 from p2pledger.custodian.service.wallet_copies import WalletCopies
 from p2pledger.health import state_keys
+from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent import older_form
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
@@ -232,8 +234,7 @@ class CustodianDispatcher:
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))
         self.fetch_for_keys: Callable[[Caller, FetchRecords], Awaitable[RecordsReply]] | None = None
         """With `vault.own_keys`: the handler that checks and logs a fetch, before the records' keys are added."""
-        self.follow_links: FollowLinks | None = None
-        """Called before a partner gets an emergency note. Our own gateways and consoles see to that themselves."""
+        self.links: LinkLookups | None = None
         self._details, self._vault = AccessDetails(tables), vault
         self._console = console_key(custodian).public
         self._for_judges = JudgeRequests(ledger, wallet, self.patients, self._proposals)
@@ -251,15 +252,35 @@ class CustodianDispatcher:
 
     def restricted(self, judge: Judge, caller: Caller | None = None) -> Judge:
         """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
-        is_gateway = caller is not None and caller.gateway in self._own and caller.gateway != self._console
-        return ReleaseJudge(
-            judge, self._ledger, self._cards, self._vault, self._lists.wholes, self._wallet.custodian, not is_gateway
-        )
+        parts = self._ledger, self._cards, self._vault, self._lists.wholes, self._wallet.custodian
+        return ReleaseJudge(judge, *parts, not self._is_own_gateway(caller), self._lookup_for(caller))
+
+    async def prepare_fetch(self, caller: Caller, access_id: bytes) -> None:
+        """Look for links before a fetch takes its turn, so that a slow FHIR server holds up no other reader."""
+        if (lookup := self._lookup_for(caller)) is not None:
+            data = await self._ledger().current(state_keys.access(access_id))
+            if data is not None and (access := decode_access(data)).author == caller.key:
+                await lookup(access.request.pid)
+
+    def _is_own_gateway(self, caller: Caller | None) -> bool:
+        return caller is not None and caller.gateway in self._own and caller.gateway != self._console
+
+    def _lookup_for(self, caller: Caller | None, request: CustodianRequest | None = None) -> Lookup | None:
+        """Choose how to look for merge links. Our gateways do that themselves, and so do our consoles for a note."""
+        if self.links is None or self._is_own_gateway(caller):
+            return None
+        if isinstance(request, ReadEmergencyNote):
+            return None if caller is not None and caller.gateway == self._console else self.links.for_note
+        return self.links.for_records
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         if not await self._may_send(caller, request):
             raise refusal(request)
+        with following(self._lookup_for(caller, request)):
+            return await self._route(caller, request)
+
+    async def _route(self, caller: Caller, request: CustodianRequest) -> Answer:
         if isinstance(request, FetchWalletCopy):
             return WalletCopyReply(await trio.to_thread.run_sync(self._wallet_copies.fetch, request.name))
         if isinstance(request, KeepWalletCopy):
@@ -429,8 +450,7 @@ class CustodianDispatcher:
                 await self.summaries.keep(request)
                 return Done()
             case ReadEmergencyNote():
-                follow = None if caller.gateway in self._own else self.follow_links
-                return await self.summaries.note(request.access_id, caller.key, follow)
+                return await self.summaries.note(request.access_id, caller.key)
         assert_never(request)
 
     async def _handle_portal(self, request: PortalRequest | EffectsRequest) -> Answer:

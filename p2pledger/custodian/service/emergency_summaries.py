@@ -4,11 +4,11 @@ If the chain has a quorum, it decides as for any break-the-glass access. Otherwi
 which is made durable before the summary is decrypted, and is submitted once the chain resumes.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
-from typing import NamedTuple, TypeAlias, assert_never
+from typing import assert_never
 
 import structlog
 import trio
@@ -37,19 +37,6 @@ from p2pledger.wallet.keyring import OrganisationWallet
 
 ANCHOR_EVERY_S = 30.0
 _log = structlog.get_logger()
-
-
-class FoundLinks(NamedTuple):
-    """What the FHIR servers have said about a patient's duplicates."""
-
-    linked: Sequence[bytes] = ()
-    """The identities whose restrictions hold for her, whether or not the database could record that."""
-    failure: str = ""
-    """Why a server could not be asked. An emergency opens all the same."""
-
-
-FollowLinks: TypeAlias = Callable[[bytes], Awaitable[FoundLinks]]
-"""Has the gateways look for the merges of a pid that only the FHIR server knows."""
 
 
 @dataclass(frozen=True)
@@ -112,9 +99,9 @@ class Summaries:
         except (InvalidInput, ProofError) as error:
             raise Rejected(Code.E_FORMAT, str(error)) from error
 
-    async def note(self, access_id: Bytes16, reader: AccountKey, follow: FollowLinks | None = None) -> EmergencyNote:
+    async def note(self, access_id: Bytes16, reader: AccountKey) -> EmergencyNote:
         """Return the emergency summary that an access opens, if there is one. Raises Rejected."""
-        pid = await self._patient_of(access_id, reader, follow)
+        pid = await self._patient_of(access_id, reader)
 
         def read() -> EmergencyNote:
             made_ms = self.store.made_ms(pid)
@@ -122,18 +109,15 @@ class Summaries:
 
         return await trio.to_thread.run_sync(read)
 
-    async def _patient_of(self, access_id: Bytes16, reader: AccountKey, follow: FollowLinks | None = None) -> bytes:
+    async def _patient_of(self, access_id: Bytes16, reader: AccountKey) -> bytes:
         """Return whose summary an access opens. Raise Rejected if the chain or one of her duplicates forbids it."""
         found = await self.readers.access(ShowAccess(access_id, reader))
         if found.request is None:
             raise Rejected(Code.E_NOT_FOUND, "the chain has no such access yet")
         if found.code != Code.OK or found.request.purpose != "BTG":
             raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
-        linked, failure = FoundLinks() if follow is None else await follow(found.request.pid)
-        if failure:
-            _log.warning("links_not_followed", reason=failure)
         cards = Cards(self.staff.tables, self.ledger)
-        judge = await ReaderJudge.of(self.ledger(), cards, found.request.pid, reader, linked=linked)
+        judge = await ReaderJudge.of(self.ledger(), cards, found.request.pid, reader)
         judge.require_no_ban(found.request)
         return found.request.pid
 

@@ -18,7 +18,9 @@ from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.service.consent_cards import Cards, names_on
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.link_lookups import linked_with
 from p2pledger.custodian.service.patient_reviews import ReviewRows
+from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.denials import Denial
 from p2pledger.health.consent.evaluator import Decision
@@ -36,13 +38,14 @@ from p2pledger.health_wire.dry_run_api import (
     PoliciesReply,
     PolicyCheck,
 )
-from p2pledger.judge.chain_judge import CopiedChain
+from p2pledger.judge.chain_judge import AskedChain, CopiedChain
 from p2pledger.judge.merged_charts import is_closed_by_merge
 from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.readers import Applicant, reader_with_key
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.state.view import StateView
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import NOTHING, StateView
 from p2pledger.wallet.consents import ConsentCard
 
 _SLICE = 32
@@ -70,6 +73,7 @@ class ReaderJudge:
         linked: Sequence[bytes] = (),
     ) -> "ReaderJudge":
         """Load what decides. `colleague` will sign too, and `linked` has duplicates that the database may lack."""
+        linked = linked or await linked_with(pid)  # First, because this may record a merge.
         unconfirmed, own_cards = await trio.to_thread.run_sync(_stored, cards.tables, pid)
         unconfirmed += [one for one in linked if one not in unconfirmed]
         chain, now_ms = await copied_chain(ledger), ledger.time.now_ms()
@@ -84,6 +88,8 @@ class ReaderJudge:
             state = await ReaderDirectory(lambda: ledger).rows_about(account)
         reader = reader_with_key(account, now_ms, state)
         who = Applicant(account, None if isinstance(reader, Code) else reader, colleague)
+        if isinstance(judge.chain, AskedChain) and judge.unconfirmed:
+            judge = replace(judge, chain=replace(judge.chain, proxy_rows=await _proxy_rows(ledger, account, judge)))
         return ReaderJudge(ledger, judge, who, all_cards)
 
     @property
@@ -161,6 +167,17 @@ def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[ConsentCard]]
     with tables.reading() as rows:
         unconfirmed = ReviewRows(rows).binding(pid)
     return unconfirmed, [*Cards.stored(tables, pid)]
+
+
+async def _proxy_rows(ledger: LedgerClient, account: AccountKey, judge: PatientJudge) -> StateView:
+    """Ask a node for the rows that say whether an unconfirmed duplicate limits this reader as a proxy."""
+    state, owner_key = Overlay(NOTHING), state_keys.key_owner(account)
+    state.apply({owner_key: await ledger.current(owner_key)})
+    if (owner := directory.key_owner(account, state)) is not None:
+        keys = [state_keys.proxy_limit(one.pid, owner.id) for one in judge.unconfirmed]
+        keys.append(state_keys.patient_status(judge.rule.held.pid))
+        state.apply({key: await ledger.current(key) for key in keys})
+    return state
 
 
 async def _merged_cards(cards: Cards, held: PatientConsents) -> list[ConsentCard]:

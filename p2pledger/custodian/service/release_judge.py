@@ -11,6 +11,7 @@ from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits, stored_role_l
 from p2pledger.custodian.service.chart_wholes import ChartWholes
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.link_lookups import Lookup, following
 from p2pledger.custodian.service.reader_judge import ReaderJudge
 from p2pledger.custodian.service.record_safeguards import RecordSafeguards, in_compartments
 from p2pledger.custodian.service.related_classes import Related
@@ -48,6 +49,7 @@ class ReleaseJudge:
     """None in a failover replica."""
     limits_roles: bool = True
     """False for the readers of our own gateways, which apply the same limits, or those in their own settings."""
+    lookup: Lookup | None = None
 
     async def __call__(self, release: ReleaseRequest, reader: AccountKey) -> Code:
         """Return OK, or the reason for refusing. Raises Unavailable or StoreError."""
@@ -58,10 +60,13 @@ class ReleaseJudge:
         if data is None:
             return Code.E_NOT_FOUND
         access = decode_access(data)
+        if access.basis == "proxy" and any(one.proof.leaf.labels for one in release.openings):
+            judge = await self._judge_of(access.request.pid, reader)
+            return Code.E_SCOPE if judge.patient.limits_proxy(judge.who) else Code.OK
         if access.basis not in (*JUDGED, "btg"):
             return Code.OK
         request, allowed = access.request, Decision(Code.OK, access.basis, access.consent_id)
-        judge = await ReaderJudge.of(self.ledger(), self.cards, request.pid, reader)
+        judge = await self._judge_of(request.pid, reader)
         if judge.who.reader is None:
             return Code.E_CREDENTIAL
         safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian, self.vault, self.wholes)
@@ -82,6 +87,10 @@ class ReleaseJudge:
             if code := _refusal(judge, allowed, described, safeguards.related(entry)):
                 return code
         return Code.OK
+
+    async def _judge_of(self, pid: bytes, reader: AccountKey) -> ReaderJudge:
+        with following(self.lookup):
+            return await ReaderJudge.of(self.ledger(), self.cards, pid, reader)
 
     async def _role_limits(self, reader: Reader) -> RoleLimits:
         """Return the limits of one of our own staff. Those of a guest are their employer's to apply."""
@@ -133,6 +142,7 @@ class JudgedVault:
     ledger: LedgerClient
     """A client that acts as the organisation."""
     reader: AccountKey
+    lookup: Lookup
 
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
@@ -141,7 +151,9 @@ class JudgedVault:
         records = await OwnVault(self.vault).fetch(access_id, salt, scope, wanted)
         cards = Cards(self.tables, lambda: self.ledger)
         wholes = ChartWholes(self.vault, can_decrypt=True)
-        judge = ReleaseJudge(_left_to_validators, cards.ledger, cards, self.vault, wholes, self.custodian)
+        judge = ReleaseJudge(
+            _left_to_validators, cards.ledger, cards, self.vault, wholes, self.custodian, lookup=self.lookup
+        )
         if code := await judge(ReleaseRequest(access_id, salt, (*scope,), (*map(opening_of, records),)), self.reader):
             raise Rejected(code, f"access {access_id.hex()} does not allow reading these records now")
         return records

@@ -14,7 +14,8 @@ from p2pledger.cli.access_log import emergency
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.people.gateway_addresses import gateway_bases, note_gateway
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.emergency_summaries import FoundLinks, Summaries
+from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.link_lookups import FoundLinks, LinkLookups
 from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
 from p2pledger.health.consent.contracts import sign_pop
@@ -137,13 +138,13 @@ async def test_the_vault_service_has_links_followed_for_a_partner_unless_that_fa
 
     async def as_for_a_partner(service, caller, request):
         if isinstance(request, ReadEmergencyNote):
-            service.follow_links, caller = lookups.pop(0), dataclasses.replace(caller, gateway=bytes(32))
+            service.links, caller = LinkLookups(lookups.pop(0)), dataclasses.replace(caller, gateway=bytes(32))
         return await answer(service, caller, request)
 
-    async def fail(_):
+    async def fail(*_):
         return FoundLinks(failure="the gateway does not answer")
 
-    async def find_twin(pid):
+    async def find_twin(pid, _):
         with consoles.place.tables.transaction() as rows:
             ReviewRows(rows).add(Review(pid, twin.did, "shared identifier"), inherits=True)
         return FoundLinks()
@@ -207,7 +208,7 @@ def ways_that_open(break_glass, monkeypatch):
 
         async def as_for_a_partner(service, caller, request):
             account, now_ms = place.organisation.account, place.chain.now_ms
-            service.follow_links = lambda pid: follow_links(place.home, place.tables, account, pid, now_ms)
+            service.links = LinkLookups(lambda pid, _: follow_links(place.home, place.tables, account, pid, now_ms))
             partner = dataclasses.replace(caller, gateway=bytes(32))
             return await answer(service, partner if isinstance(request, ReadEmergencyNote) else caller, request)
 
