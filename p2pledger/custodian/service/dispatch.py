@@ -266,7 +266,11 @@ class CustodianDispatcher:
         return caller is not None and caller.gateway in self._own and caller.gateway != self._console
 
     def _lookup_for(self, caller: Caller | None, request: CustodianRequest | None = None) -> Lookup | None:
-        """Choose how to look for merge links. Our gateways do that themselves, and so do our consoles for a note."""
+        """Choose how to look for merge links.
+
+        Our overlay gateways do that themselves, and so do our consoles for a note. A gateway in vault mode may share
+        their key, so it gets no lookup either.
+        """
         if self.links is None or self._is_own_gateway(caller):
             return None
         if isinstance(request, ReadEmergencyNote):

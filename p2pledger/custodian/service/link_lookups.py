@@ -22,6 +22,8 @@ _RECORDS_WAIT_S = 2.0
 """The same for records. By default, a partner's gateway gives us seven seconds for all of a patient's identities."""
 _SLOW_KEPT_S = 15.0
 """How long the result of a slow lookup is used, so that a server that hangs does not delay every page of a chart."""
+_SEEN_S = 3_600.0
+"""How long a duplicate still counts while lookups fail. This ends, because the link may have been removed since."""
 _PATIENTS_MAX = 10_000
 _log = structlog.get_logger()
 
@@ -66,6 +68,7 @@ class LinkLookups:
     def __init__(self, follow: FollowLinks, warn: Callable[[str], None] = _log_failure) -> None:
         self._follow, self._warn = follow, warn
         self._recent = LRUCache[bytes, tuple[float, Sequence[bytes]]](_PATIENTS_MAX)
+        self._seen_s = LRUCache[bytes, dict[bytes, float]](_PATIENTS_MAX)
         self._turns = WeakValueDictionary[bytes, trio.Lock]()
 
     async def for_note(self, pid: bytes) -> Sequence[bytes]:
@@ -85,6 +88,11 @@ class LinkLookups:
 
     async def _ask(self, pid: bytes, wait_s: float) -> Sequence[bytes]:
         linked, failure = await self._follow(pid, wait_s)
-        if failure:
+        now_s, earlier = trio.current_time(), self._seen_s.pop(pid, {})
+        seen_s = dict.fromkeys(linked, now_s)
+        if failure:  # One slow reply must not reopen a chart whose link could not be recorded.
             self._warn(failure)
-        return linked
+            seen_s = {one: at_s for one, at_s in earlier.items() if now_s < at_s + _SEEN_S} | seen_s
+        if seen_s:
+            self._seen_s[pid] = seen_s
+        return [*seen_s]

@@ -211,3 +211,14 @@ async def test_the_requests_for_a_chart_share_their_lookups(autojump_clock, hang
             nursery.start_soon(lookups.for_records, b"ann")
             await trio.sleep(0.25)
     assert asked_s == expected_s
+
+
+async def test_a_duplicate_outlasts_failed_lookups_for_an_hour_but_not_the_end_of_its_link(autojump_clock):
+    async def follow(*_):
+        return replies.pop(0)
+
+    found, failed = FoundLinks([b"twin"]), FoundLinks(failure="too slow")
+    lookups, replies = LinkLookups(follow), [found, failed, failed, found, FoundLinks(), failed]
+    for expected in ([b"twin"], [b"twin"], [], [b"twin"], [], []):
+        assert await lookups.for_records(b"ann") == expected
+        await trio.sleep(2_000)
