@@ -232,12 +232,11 @@ def ways_that_open(break_glass, monkeypatch):
             return found.content == NOTE
 
         async def command():
-            monkeypatch.setattr("p2pledger.cli.common.clock.now_ms", lambda: place.chain.now_ms)
-            monkeypatch.setattr(emergency, "tables_of", lambda _: place.tables)
             monkeypatch.setattr(emergency, "_summary_store_in_outages", lambda _: notes.store)
             given = SimpleNamespace(
                 home=lambda: place.home, organisation=lambda: place.organisation, persona=lambda: device
             )
+            given.session = SimpleNamespace(now_ms=lambda: place.chain.now_ms, say=print)
             try:
                 await trio.to_thread.run_sync(inspect.unwrap(emergency.open_.callback), given, pid, "unconscious")
             except Rejected as error:
