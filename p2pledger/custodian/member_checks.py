@@ -18,7 +18,7 @@ from p2pledger.custodian.restore_losses import check_restore
 from p2pledger.custodian.share_checks import check_shares
 from p2pledger.custodian.staff_checks import check_staff_changes, check_staff_list
 from p2pledger.custodian.state_copy_checks import check_state_copies
-from p2pledger.custodian.store_checks import check_bucket, check_file_systems, check_store
+from p2pledger.custodian.store_checks import check_bucket, check_disk_space, check_file_systems, check_store
 from p2pledger.custodian.vitals_checks import check_vitals
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import P2PLedgerError
@@ -34,6 +34,7 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_shares,
     check_store,
     check_file_systems,
+    check_disk_space,
     check_bucket,
     check_staff_list,
     check_staff_changes,

@@ -9,6 +9,7 @@ from p2pledger.custodian.machines import require_same_records
 from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import bucket_of, custodian_of, open_tables
 from p2pledger.custodian.store_places import has_objects
+from p2pledger.node.home.disk_space import SCARCE, free_bytes
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
@@ -56,6 +57,23 @@ async def check_file_systems(home: Home, _ledger: LedgerClient | None, _now_ms: 
             health.fail(f"{folder} is on a network file system ({kind}), which can damage its stores", remedy)
             break
     return health
+
+
+async def check_disk_space(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if the disk of the services' database and spool is nearly full, unless the node reports on that disk."""
+    health, root = Checkup(home.card.name), home.layout.root
+    if home.organisation_keys is None or await trio.to_thread.run_sync(_is_on_nodes_disk, home, abandon_on_cancel=True):
+        return health
+    free_mib = await trio.to_thread.run_sync(free_bytes, root, abandon_on_cancel=True) >> 20
+    if free_mib < SCARCE * home.config.node.free_mib_min:
+        reason = f"the disk of {root} has {free_mib} MiB left; once it is full, emergency accesses cannot be journalled"
+        health.fail(reason, "free up disk space, or enlarge the disk")
+    return health
+
+
+def _is_on_nodes_disk(home: Home) -> bool:
+    has_node = not home.config.vault.own_node and home.data.exists()
+    return has_node and home.data.stat().st_dev == home.layout.root.stat().st_dev
 
 
 def _check_volumes(health: Checkup, home: Home) -> None:

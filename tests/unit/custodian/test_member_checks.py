@@ -63,6 +63,16 @@ def test_an_open_port_for_monitors_and_old_unfiled_samples(home):
     assert "not filed" in faults(check_vitals, home, time.time() * 1000 + 8 * DAY_MS)
 
 
+def test_a_nearly_full_disk_that_no_node_reports_on(home, monkeypatch):
+    home.layout.config.write_text('node.data = "elsewhere"')
+    home = type(home).load(home.layout.root, {})
+    for free_mib, is_fault in ((2048, False), (2047, True)):
+        monkeypatch.setattr(store_checks, "free_bytes", {home.layout.root: free_mib << 20}.get)
+        assert ("2047 MiB left" in faults(store_checks.check_disk_space, home)) == is_fault
+    home.data.mkdir()
+    assert not faults(store_checks.check_disk_space, home)
+
+
 def test_stores_on_a_network_file_system(home, monkeypatch):
     for kind, is_fault in (("xfs", False), ("nfs4", True)):
         monkeypatch.setattr(store_checks, "file_system_of", {home.state.resolve(): kind}.get)
