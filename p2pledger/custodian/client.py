@@ -106,6 +106,7 @@ from p2pledger.vault.enrolment_wire import (
     DescribeConsents,
     DescribePatient,
     DescribePatientOf,
+    EnrolForRead,
     EnrolInEmergency,
     EnrolledPatient,
     EnrolmentReply,
@@ -117,6 +118,7 @@ from p2pledger.vault.enrolment_wire import (
     PatientEntry,
     PatientReply,
     PatientsReply,
+    ReadEnrolment,
     WaitingReply,
     detailed_entry,
     plain_entry,
@@ -375,6 +377,12 @@ class CustodianClient:
             older = EnrolPatients(system, tuple(map(plain_entry, entries)), wait_ms)
             reply = await self._ask_if_supported(older, PatientsReply)
         return None if reply is None else reply.patients
+
+    async def enrol_for_read(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> ReadEnrolment:
+        """Like `enrol_patients`, but describe a known patient even if her changes cannot be stored just now."""
+        question = EnrolForRead(system, tuple(map(detailed_entry, entries)), min(int(wait_s * 1000), WAIT_MS_MAX))
+        reply = await self._ask_if_supported(question, ReadEnrolment)
+        return reply or ReadEnrolment(next(iter(await self.enrol_patients(system, entries, wait_s) or ()), None))
 
     async def enrol_in_emergency(self, system: str, entry: PatientEntry, wait_s: float) -> bytes | None:
         """Return the pid under which to log an emergency access to a patient whom `enrol_patients` has not enrolled."""
@@ -679,6 +687,8 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
+    if isinstance(request, EnrolForRead):
+        return 6
     if isinstance(request, PreviewLinks):
         return 5
     if isinstance(request, SearchRequest | ListDoubts):

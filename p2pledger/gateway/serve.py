@@ -24,6 +24,7 @@ from p2pledger.gateway.health import ops_app
 from p2pledger.gateway.hospital_rules import FOLLOW_EVERY_S
 from p2pledger.gateway.old_files import import_at_start
 from p2pledger.gateway.patient_gateway import PatientGatewaySetup, open_patient_gateway
+from p2pledger.gateway.people.enrolment import RECORD_EVERY_S
 from p2pledger.gateway.people.naming import ANNOUNCE_EVERY_S
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
@@ -67,6 +68,8 @@ async def _serve(
         if running.directory.naming is not None:
             await nursery.start(running.directory.naming.confirm)
             service.every("gateway address", ANNOUNCE_EVERY_S, partial(running.directory.naming.announce, config.base))
+        if running.directory.enrolment is not None:
+            service.every("unrecorded changes", RECORD_EVERY_S, running.directory.enrolment.record_changes)
         if not setup.worker:
             await nursery.start(_run_folder_jobs, setup, running)
         if running.store.is_shared:  # A file cannot speak for the gateways on other machines, so lanes stay random.

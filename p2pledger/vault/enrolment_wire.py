@@ -78,6 +78,18 @@ class EnrolWithDetails(Record, frozen=True, tag=240):
     wait_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)]
 
 
+class EnrolForRead(Record, frozen=True, tag=370):
+    """Like `EnrolWithDetails`, before the first entry's chart is read. Reply: ReadEnrolment.
+
+    If that patient is already enrolled, the reply comes even while the database accepts no writes. Release 0.4.0 and
+    earlier refuse this request with E_FORMAT.
+    """
+
+    system: _Text
+    entries: Annotated[tuple[DetailedEntry, ...], Meta(max_length=ENTRIES_MAX)]
+    wait_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)]
+
+
 class EnrolInEmergency(Record, frozen=True, tag=210):
     """Find the identity under which to log that the glass is broken for a patient. Reply: PatientsReply.
 
@@ -127,6 +139,23 @@ class PatientsReply(Record, frozen=True, tag=92):
     """The results of `EnrolPatients`, in the order of its entries."""
 
     patients: tuple[EnrolledPatient, ...]
+
+
+class UnrecordedChange(Record, frozen=True):
+    """What a gateway must apply itself, because the database could not store a change to Patient resources."""
+
+    inherited: tuple[tuple[Bytes16, Bytes16], ...]
+    """Pairs of an identity, and another whose restrictions hold for it."""
+    lacks_charts: bool
+    """Whether `EnrolledPatient.merged` leaves out a duplicate that could not be enrolled."""
+
+
+class ReadEnrolment(Record, frozen=True, tag=370):
+    """The result of `EnrolForRead` for its first entry, if it had any."""
+
+    patient: EnrolledPatient | None
+    unrecorded: UnrecordedChange | None = None
+    """None if everything is durable. Otherwise the gateway has to repeat the request later."""
 
 
 class WaitingReply(Record, frozen=True, tag=93):
@@ -188,10 +217,11 @@ class ConsentsDescription(Record, frozen=True, tag=203):
 EnrolmentRequest: TypeAlias = (
     EnrolPatients
     | EnrolWithDetails
+    | EnrolForRead
     | EnrolInEmergency
     | ListWaitingPatients
     | DescribePatient
     | DescribePatientOf
     | DescribeConsents
 )
-EnrolmentReply: TypeAlias = PatientsReply | WaitingReply | PatientReply | ConsentsDescription
+EnrolmentReply: TypeAlias = PatientsReply | ReadEnrolment | WaitingReply | PatientReply | ConsentsDescription

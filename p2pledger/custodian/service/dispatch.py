@@ -144,6 +144,7 @@ from p2pledger.vault.enrolment_wire import (
     DescribeConsents,
     DescribePatient,
     DescribePatientOf,
+    EnrolForRead,
     EnrolInEmergency,
     EnrolmentReply,
     EnrolmentRequest,
@@ -538,6 +539,8 @@ class CustodianDispatcher:
             case EnrolPatients() | EnrolWithDetails():
                 found = await self.patients.enrol_entries(request.system, request.entries, request.wait_ms / 1000)
                 return PatientsReply(tuple(found))
+            case EnrolForRead():
+                return await self.patients.enrol_for_read(request.system, request.entries, request.wait_ms / 1000)
             case EnrolInEmergency():
                 one = await self.patients.enrol_in_emergency(request.system, request.entry, request.wait_ms / 1000)
                 return PatientsReply((one,))

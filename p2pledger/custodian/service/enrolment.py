@@ -5,7 +5,7 @@ loses one, and repeating a call changes nothing. Any number of processes can do 
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TypeVar
 
@@ -20,6 +20,7 @@ from p2pledger.custodian.people.survey import list_systems_once
 from p2pledger.custodian.service.admissions import Admissions
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld
+from p2pledger.custodian.service.enrolment_preview import preview_enrolment
 from p2pledger.custodian.service.enrolment_rows import PROVISIONAL, WAITING, EnrolmentRows
 from p2pledger.custodian.service.enrolment_sender import EnrolmentSender
 from p2pledger.custodian.service.patient_details import PatientRecord
@@ -31,13 +32,15 @@ from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, StoreError, Unavailable
 from p2pledger.service.jobs import repeat
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
-from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry
+from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry, ReadEnrolment
 from p2pledger.wallet.keyring import Custodian
 
 T = TypeVar("T")
 WAIT_S = 2.0
 """How long a change waits for the chain. After that it is sent in the background."""
 SEND_EVERY_S = 2.0
+_WRITE_S = 1.5
+"""How long a read waits for its Patient's changes to be stored. After 2 s, a gateway takes the service for down."""
 
 log = structlog.get_logger()
 
@@ -56,6 +59,8 @@ class PatientRegistry:
         """The patients whom a request is enrolling just now. Other requests about them wait for its result."""
         self._writer = trio.CapacityLimiter(1)
         """Changes queue here in order. Waiting for SQLite's lock instead would poll, and let newcomers overtake."""
+        self._is_stalled = False
+        """Whether the last read gave up waiting for its write. Others do not wait while the writer stays busy."""
 
     # By identifier, as in admission messages
 
@@ -101,17 +106,37 @@ class PatientRegistry:
 
     async def enrol_entries(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> list[EnrolledPatient]:
         """Enrol the patients of a FHIR server that are new, and update the others' identifiers and links."""
+        found = await self._unchanged(system, entries, wait_s)
+        if found is None:
+            found = await self._enrol_changed(system, entries, wait_s)
+        return await self._compared_with_chain(system, found)
+
+    async def enrol_for_read(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> ReadEnrolment:
+        """Like `enrol_entries`, but if a known patient's changes cannot be stored, say what they mean for her chart."""
+        found = await self._unchanged(system, entries, wait_s)
+        if found is None:
+            if await self.read(lambda patients: patients.own((system, entries[0].id))) is None:
+                found = await self._store(system, entries)
+            elif (found := await self._store_soon(system, entries)) is None:
+                return await self._preview(system, entries)
+            await self._send_stored(found, wait_s)
+        return ReadEnrolment(next(iter(await self._compared_with_chain(system, found)), None))
+
+    async def _unchanged(
+        self, system: str, entries: Sequence[PatientEntry], wait_s: float
+    ) -> list[EnrolledPatient] | None:
+        """Describe the patients unless an entry has news. Most have none, and need not wait for the write lock."""
 
         def unchanged(patients: EnrolmentRows) -> list[EnrolledPatient] | None:
             is_current = all(patients.is_current(system, one) for one in entries)
             return [patients.describe(system, one) for one in entries] if is_current else None
 
-        found = await self.read(unchanged)  # Most requests change nothing, and need not wait for the write lock.
-        if found is None:
-            found = await self._enrol_changed(system, entries, wait_s)
-        else:
+        if (found := await self.read(unchanged)) is not None:
             with trio.move_on_after(wait_s):
                 await self._wait_for_others([one.pid for one in found if one.pid and one.is_waiting])
+        return found
+
+    async def _compared_with_chain(self, system: str, found: list[EnrolledPatient]) -> list[EnrolledPatient]:
         waiting = {*await self.waiting([one.pid for one in found if one.pid and one.is_waiting])}
         found = [replace(one, is_waiting=one.pid in waiting) for one in found]
         if found:  # A gateway searches the merged records of the first entry only.
@@ -122,14 +147,37 @@ class PatientRegistry:
         self, system: str, entries: Sequence[PatientEntry], wait_s: float
     ) -> list[EnrolledPatient]:
         try:
-            found = await self._change_at(system, lambda patients: patients.enrol(system, entries))
+            found = await self._store(system, entries)
         except StoreError:
             if not await trio.to_thread.run_sync(self._can_wait, system, entries):
                 raise
             return await self.read(lambda patients: [patients.describe(system, one) for one in entries])
+        await self._send_stored(found, wait_s)
+        return found
+
+    async def _store(self, system: str, entries: Sequence[PatientEntry]) -> list[EnrolledPatient]:
+        return await self._change_at(system, lambda patients: patients.enrol(system, entries))
+
+    async def _store_soon(self, system: str, entries: Sequence[PatientEntry]) -> list[EnrolledPatient] | None:
+        """Like `_store`, but return None if the database refuses or is slow. A slow write may still succeed."""
+        if self._is_stalled and not self._writer.available_tokens:
+            return None
+        found, store = None, partial(self._commit_at, system, lambda patients: patients.enrol(system, entries))
+        with trio.move_on_after(_WRITE_S) as limit, suppress(StoreError):
+            found = await trio.to_thread.run_sync(store, limiter=self._writer, abandon_on_cancel=True)
+        self._is_stalled = limit.cancelled_caught
+        return found
+
+    async def _send_stored(self, found: Sequence[EnrolledPatient], wait_s: float) -> None:
         pids = [one.pid for one in found if one.pid is not None]
         await self._try_sending([one.pid for one in found if one.pid and one.is_waiting], pids, wait_s)
-        return found
+
+    async def _preview(self, system: str, entries: Sequence[PatientEntry]) -> ReadEnrolment:
+        """Describe a patient without storing her changes, and without the records that she has separated herself."""
+        found, change = await trio.to_thread.run_sync(preview_enrolment, self._tables, self._custodian, system, entries)
+        stored = await self.read(lambda patients: patients.describe(system, entries[0]))
+        separated = {*stored.merged} - {*await self._still_merged(system, stored)}
+        return ReadEnrolment(replace(found, merged=tuple(one for one in found.merged if one not in separated)), change)
 
     def _can_wait(self, system: str, entries: Sequence[PatientEntry]) -> bool:
         """Return whether only names or dates of birth are new, and reveal no twin. A later request stores them."""
@@ -144,14 +192,14 @@ class PatientRegistry:
 
     async def _change_at(self, system: str, work: Callable[[EnrolmentRows], T]) -> T:
         """Change the patients of a FHIR server. Raises Rejected(E_STATE) if that would enrol known patients again."""
+        return await trio.to_thread.run_sync(self._commit_at, system, work, limiter=self._writer)
 
-        def checked(patients: EnrolmentRows) -> T:
-            require_server(patients.rows, system)
-            return work(patients)
-
-        await trio.to_thread.run_sync(list_systems_once, self._tables)
+    def _commit_at(self, system: str, work: Callable[[EnrolmentRows], T]) -> T:
+        list_systems_once(self._tables)
         try:
-            return await self.change(checked)
+            with self._tables.transaction() as rows:
+                require_server(rows, system)
+                return work(EnrolmentRows(rows, self._custodian))
         except NamingChanged as error:
             raise Rejected(Code.E_STATE, str(error)) from error
 

@@ -20,6 +20,7 @@ from p2pledger.vault.enrolment_wire import (
     DescribeConsents,
     DescribePatient,
     DescribePatientOf,
+    EnrolForRead,
     EnrolInEmergency,
     EnrolPatients,
     EnrolWithDetails,
@@ -105,7 +106,7 @@ _TABLE = (
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
     (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | GetBirthDate, OWN, ANSWERED),
-    (EnrolPatients | EnrolWithDetails | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
+    (EnrolPatients | EnrolWithDetails | EnrolForRead | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),
     (ExchangeSpareKeys, OWN | PATIENT, FAILS),
     (KeepWalletCopy, PATIENT, FAILS),

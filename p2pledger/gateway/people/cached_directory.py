@@ -17,7 +17,7 @@ from p2pledger.custodian.deciding_state import NOBODY
 from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.vault.custodian_wire import HandleKind
-from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry
+from p2pledger.vault.enrolment_wire import PatientEntry, ReadEnrolment
 
 T = TypeVar("T")
 REPLY_LIFETIME_S = 3600.0
@@ -96,10 +96,8 @@ class CachingCustodianClient(CustodianClient):
         if limit.cancelled_caught:
             raise Unavailable("the vault service does not answer in time")
 
-    async def enrol_patients(
-        self, system: str, entries: Sequence[PatientEntry], wait_s: float
-    ) -> Sequence[EnrolledPatient] | None:
-        ask = partial(CustodianClient.enrol_patients, self, system, entries, wait_s)
+    async def enrol_for_read(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> ReadEnrolment:
+        ask = partial(CustodianClient.enrol_for_read, self, system, entries, wait_s)
         return await self.cache.ask(("enrol", system, *entries), ask)
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:

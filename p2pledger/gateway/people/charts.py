@@ -9,6 +9,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.deciding_state import NOBODY
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient, ReplyCache
+from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges, inherited_by
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import ActorOpening, Consent, actor_commit
@@ -17,7 +18,7 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 from p2pledger.health.queries import custodian_of
 from p2pledger.judge.chain_judge import CopiedChain
-from p2pledger.judge.patient_judge import PatientJudge, hospital_rule
+from p2pledger.judge.patient_judge import PatientJudge
 from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
@@ -30,30 +31,37 @@ _Patient: TypeAlias = DescribePatient | DescribePatientOf
 class Charts:
     """Loads the charts of the organisation's own patients. Every call may raise Unavailable or StoreError."""
 
-    def __init__(self, custodian: CustodianClient, ledger: LedgerClient, copy: StateCopy | None = None) -> None:
+    def __init__(
+        self,
+        custodian: CustodianClient,
+        ledger: LedgerClient,
+        copy: StateCopy | None = None,
+        unrecorded: UnrecordedChanges | None = None,
+    ) -> None:
+        self._unrecorded = unrecorded or UnrecordedChanges()
         self._custodian, self._ledger, self._copy = custodian, ledger, copy
         self._names = custodian.cache if isinstance(custodian, CachingCustodianClient) else ReplyCache()
 
-    async def of(self, pid: bytes) -> Chart:
-        """Return a patient's chart."""
-        return (await self.find(DescribePatient(pid)))[1]
+    async def of(self, pid: bytes, linked: Sequence[bytes] = ()) -> Chart:
+        """Return a patient's chart, under the restrictions of the `linked` identities too."""
+        return (await self.find(DescribePatient(pid), linked))[1]
 
-    async def with_linked(self, pid: bytes, linked: Sequence[bytes]) -> Chart:
-        """Return a patient's chart under the restrictions of these identities too."""
-        chart = await self.of(pid)
-        rule = chart.judge.rule
-        known = {one.pid for one in rule.held.identities}
-        others = [(await self.of(one)).judge.rule for one in linked if one not in known]
-        merged = [*rule.held.merged, *((AFTER_EVERY_BLOCK, replace(one.held, merged=())) for one in others)]
-        names = [name for one in (rule, *others) for name in one.openings]
-        judge = replace(chart.judge, rule=hospital_rule(replace(rule.held, merged=merged), names))
-        return replace(chart, judge=judge, load=partial(self.with_linked, pid, linked))
-
-    async def find(self, patient: _Patient) -> tuple[bytes | None, Chart]:
+    async def find(self, patient: _Patient, linked: Sequence[bytes] = ()) -> tuple[bytes | None, Chart]:
         """Return a patient's pid and chart. An unknown patient takes the same steps, and has no pid and no consents."""
-        return await self._from_copy(patient) or await self._from_node(patient)
+        changes = self._unrecorded.snapshot()  # First, because a change is forgotten once the database has it.
+        pid, chart = await self._load(patient)
+        sources = {*linked, *inherited_by(chart.held.pid, changes.values())}
+        if not sources or not (missing := sources - {one.pid for one in chart.held.identities}):
+            return pid, chart
+        others = [(await self._load(DescribePatient(one)))[1] for one in sorted(missing)]
+        pid, chart = await self._load(patient, others)
+        return pid, replace(chart, load=partial(self.of, chart.held.pid, linked))
 
-    async def _from_copy(self, patient: _Patient) -> tuple[bytes | None, Chart] | None:
+    async def _load(self, patient: _Patient, others: Sequence[Chart] = ()) -> tuple[bytes | None, Chart]:
+        """Load a chart. `others` are those of duplicates that the custodian's database lacks."""
+        return await self._from_copy(patient, others) or await self._from_node(patient, others)
+
+    async def _from_copy(self, patient: _Patient, others: Sequence[Chart]) -> tuple[bytes | None, Chart] | None:
         copy, fresh = self._copy, None
         if copy is None or copy.age_ms is None:
             return None
@@ -73,8 +81,11 @@ class Charts:
         is_on_chain = custodian_of(pid, state) == self._custodian.organisation
         if not (is_on_chain or names.is_waiting or names.pid is None):
             return None  # A copy that lacks a patient says nothing about her consents.
-        cards, held = [*map(ConsentCard.load, names.cards)], chain.consents(pid, names.unconfirmed, now_ms)
-        judge = PatientJudge.on_copy(chain, held, _named(cards, names.merged_names), now_ms)
+        if any(not isinstance(one.judge.chain, CopiedChain) for one in others):
+            return None
+        unconfirmed = [*names.unconfirmed, *(one.held.pid for one in others)]
+        cards, held = [*map(ConsentCard.load, names.cards)], chain.consents(pid, unconfirmed, now_ms)
+        judge = PatientJudge.on_copy(chain, held, _named(cards, names.merged_names, others), now_ms)
         if fresh is None:
             newer = (one for one in held.consents if one.granted > names.status.changed)
             if lacks_cards(judge, [*newer, *(one.source for one in judge.rule.denials)]):
@@ -82,17 +93,19 @@ class Charts:
         chart = self._chart(judge, cards, is_waiting=names.is_waiting and not is_on_chain)
         return names.pid, replace(chart, has_cached_names=True) if fresh is None else chart
 
-    async def _from_node(self, patient: _Patient) -> tuple[bytes | None, Chart]:
+    async def _from_node(self, patient: _Patient, others: Sequence[Chart]) -> tuple[bytes | None, Chart]:
         custodian = self._custodian
         if isinstance(patient, DescribePatient):
             found = await custodian.chart(patient.pid)
         else:
             found = await custodian.chart_of(patient.system, patient.value)
         held = found.held or PatientConsents(found.pid or NOBODY, found.consents)
+        if further := [(AFTER_EVERY_BLOCK, replace(one.held, merged=())) for one in others]:
+            held = replace(held, merged=[*held.merged, *further])
         if found.is_waiting and held.has_policies:
             raise Unavailable("no node can run the policies for a patient whom the chain does not have yet")
         judge = PatientJudge.on_reply(
-            custodian.check_policies, held, _named(found.cards, found.merged_names), self._ledger
+            custodian.check_policies, held, _named(found.cards, found.merged_names, others), self._ledger
         )
         return found.pid, self._chart(judge, found.cards, is_waiting=found.is_waiting)
 
@@ -102,8 +115,11 @@ class Charts:
         return Chart(ledger.founding.chain, judge, cards, with_exclusions(held), ledger.time.now_ms, load, is_waiting)
 
 
-def _named(cards: Sequence[ConsentCard], merged_names: Sequence[ActorOpening]) -> list[ActorOpening]:
-    return [*(card.actor for card in cards if card.actor is not None), *merged_names]
+def _named(
+    cards: Sequence[ConsentCard], merged_names: Sequence[ActorOpening], others: Sequence[Chart]
+) -> list[ActorOpening]:
+    inherited = (name for one in others for name in one.judge.rule.openings)
+    return [*(card.actor for card in cards if card.actor is not None), *merged_names, *inherited]
 
 
 def lacks_cards(judge: PatientJudge, consents: Iterable[Consent]) -> bool:

@@ -4,10 +4,13 @@ Only patients whom the upstream server really has are enrolled, so a mistyped id
 """
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import Any, TypeVar
+
+import structlog
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.patient_details import Demographics, is_placeholder
@@ -22,13 +25,22 @@ from p2pledger.gateway.people.merge_links import (
     merge_links,
     names_of_patient,
 )
+from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.bundles import in_bundle
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
 from p2pledger.http.errors import RequestError
-from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, LINKS_MAX, DetailedEntry, EnrolledPatient, PatientEntry
+from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.vault.enrolment_wire import (
+    IDENTIFIERS_MAX,
+    LINKS_MAX,
+    DetailedEntry,
+    EnrolledPatient,
+    PatientEntry,
+    ReadEnrolment,
+)
 from p2pledger.vault.judge_wire import ServerPatients
 
 T = TypeVar("T")
@@ -36,7 +48,9 @@ _ID = re.compile(r"(?!\.+$)[A-Za-z0-9.-]{1,64}")
 _NOBODY = "p2pledger-nobody"
 _LINKING = ("_revinclude", "Patient:link")
 _RECORDS_MAX = 2 * LINKS_MAX
-Replies = dict[tuple[PatientEntry, ...], Sequence[EnrolledPatient] | None]
+RECORD_EVERY_S = 10.0
+_log = structlog.get_logger()
+Replies = dict[tuple[PatientEntry, ...], ReadEnrolment]
 """The custodian service's replies, by the entries that it was sent."""
 
 
@@ -110,16 +124,48 @@ class UpstreamPatients:
     """How long a request waits for the chain to confirm an enrolment."""
     changes: ChangedLinks | None = None
     """None in a command, which does not run long enough to watch the server."""
+    unrecorded: UnrecordedChanges = field(default_factory=UnrecordedChanges)
 
-    async def enrol(self, patient: str, replies: Replies | None = None) -> EnrolledPatient | None:
-        """Enrol a patient and those linked with them, if necessary. Return None if the server has no such patient.
+    async def enrol(self, patient: str) -> EnrolledPatient | None:
+        """Enrol a patient and those linked with them, if necessary. Return None if the server has no such patient."""
+        return (await self._enrol_linked(patient, self._store)).patient
+
+    async def enrol_for_read(self, patient: str, replies: Replies | None = None) -> EnrolledPatient | None:
+        """Like `enrol`, but note a known patient's changes in `unrecorded` if the database cannot store them.
+
+        The custodian service is asked only what is not in `replies`, to which its new replies are added.
+        """
+        earlier = self.unrecorded.of(patient)
+        reply = await self._enrol_linked(patient, partial(self._enrol_cached, {} if replies is None else replies))
+        if reply.unrecorded is not None:
+            self.unrecorded.note(patient, reply.unrecorded)
+        elif earlier is not None:
+            self.unrecorded.forget(patient, earlier)
+        return reply.patient
+
+    async def record_changes(self) -> None:
+        """Try the unrecorded changes again, with the Patients as they are now. Stop if there are still no writes."""
+        for patient in self.unrecorded.snapshot():
+            try:
+                await self.enrol_for_read(patient)
+            except (RequestError, P2PLedgerError) as error:  # One Patient must not hold up the others.
+                reason = error.fault.text if isinstance(error, RequestError) else str(error)
+                _log.warning("enrolment_waits", reason=reason)
+                continue
+            if self.unrecorded.of(patient) is not None:
+                _log.warning("enrolment_waits", reason="the vault service's database accepts no writes")
+                return
+
+    async def _enrol_linked(
+        self, patient: str, send: Callable[[Sequence[PatientEntry]], Awaitable[ReadEnrolment]]
+    ) -> ReadEnrolment:
+        """Send the custodian service a Patient and those linked with it, and return the last reply.
 
         The Patient resources are read every time, because after a merge on the server a duplicate's records may already
-        lie in the survivor's chart, and the duplicate's objections must then apply to them. The custodian service
-        is asked only what is not in `replies`, to which its new replies are added.
+        lie in the survivor's chart, and the duplicate's objections must then apply to them.
         """
         entries = await self._with_linking(patient)
-        read, searched, found = {patient, *(one.id for one in entries)}, set[tuple[str, str]](), None
+        read, searched, found = {patient, *(one.id for one in entries)}, set[tuple[str, str]](), ReadEnrolment(None)
         followed = {patient}
         while True:
             for entry in entries:  # A third record may link to a duplicate, which then shows no trace of it.
@@ -134,8 +180,8 @@ class UpstreamPatients:
                 continue
             wanted = {one for entry in entries for one in (*entry.replaces, *entry.replaced_by)}
             if wanted <= read or len(read) >= _RECORDS_MAX:
-                found = next(iter(await self._enrol_cached(entries, {} if replies is None else replies)), None)
-                wanted = set() if found is None else set(found.merged)  # Their links may have been removed.
+                found = await send(entries)
+                wanted = set(found.patient.merged if found.patient else ())  # Their links may have been removed.
             if wanted <= read or len(read) >= _RECORDS_MAX:
                 return found
             entries += await self._entries(sorted(wanted - read))
@@ -156,9 +202,11 @@ class UpstreamPatients:
 
     async def enrol_at_first_sight(self, patient: str) -> EnrolledPatient | None:
         """Like `enrol`, but also find a Patient that is too new for the server's search index."""
-        found = await self.enrol(patient)
+        found = await self.enrol_for_read(patient)  # Only these replies are cached for an outage of the service.
+        if self.unrecorded.of(patient) is not None:
+            return await self.enrol(patient)
         if found is None and _includes_linking(await self.upstream.capabilities()):
-            return next(iter(await self._enrol_cached(await self._entries([patient]), {})), None)
+            return (await self._enrol_cached({}, await self._entries([patient]))).patient
         return found
 
     async def enrol_in_emergency(self, patient: str) -> bytes | None:
@@ -166,10 +214,14 @@ class UpstreamPatients:
         entry = next(iter(await self._entries([patient])), None)
         return None if entry is None else await self.custodian.enrol_in_emergency(self.system, entry, self.wait_s)
 
-    async def _enrol_cached(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
-        if (key := tuple(entries)) not in replies:
-            replies[key] = await self.custodian.enrol_patients(self.system, entries, self.wait_s)
-        return replies[key] or ()
+    async def _store(self, entries: Sequence[PatientEntry]) -> ReadEnrolment:
+        found = await self.custodian.enrol_patients(self.system, entries, self.wait_s)
+        return ReadEnrolment(found[0] if found else None)
+
+    async def _enrol_cached(self, replies: Replies, entries: Sequence[PatientEntry]) -> ReadEnrolment:
+        if (key := tuple(entries)) not in replies or replies[key].unrecorded is not None:
+            replies[key] = await self.custodian.enrol_for_read(self.system, entries, self.wait_s)
+        return replies[key]
 
     async def enrol_by_identifiers(self, identifiers: Sequence[tuple[str, str]]) -> None:
         """Enrol the server's patients who have one of these identifiers, before a client writes it into a Patient.

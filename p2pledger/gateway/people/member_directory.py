@@ -24,6 +24,7 @@ from p2pledger.gateway.people.expiring_cache import ExpiringCache
 from p2pledger.gateway.people.naming import GatewayNaming
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.people.staff_readers import Practitioner, StaffReaders
+from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.health.consent.contracts import Consent
@@ -58,7 +59,8 @@ class MemberDirectory:
         self.custodian, self.ledger, self.enrolment, self.naming = custodian, ledger, enrolment, naming
         self.handles, self.people, self.copy = handles, people, copy
         self.staff = StaffReaders(custodian, organisation_key, ledger, staff_keys, naming, copy)
-        self._charts = Charts(custodian, ledger, copy)
+        self.unrecorded = UnrecordedChanges() if enrolment is None else enrolment.unrecorded
+        self._charts = Charts(custodian, ledger, copy, self.unrecorded)
         self._patients: ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = ExpiringCache()
         self._ordinary: ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = ExpiringCache()
 
@@ -106,12 +108,13 @@ class MemberDirectory:
 
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
-        enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient, replies)
+        enrolled = None if self.enrolment is None else await self.enrolment.enrol_for_read(patient, replies)
         return () if enrolled is None else enrolled.merged
 
     async def links_found(self) -> int:
-        """Return a number that grows whenever any Patient on the upstream server is seen with a new merge link."""
-        return 0 if self.enrolment is None or self.enrolment.changes is None else await self.enrolment.changes.count()
+        """Return a number that grows whenever any Patient is seen with a new merge link, or is recorded late."""
+        changes = None if self.enrolment is None else self.enrolment.changes
+        return (0 if changes is None else await changes.count()) + self.unrecorded.recorded
 
     async def pid_at(self, organisation: bytes, system: str, patient: str) -> bytes | None:
         """Return the pid at a custodian of the patient with this identifier, or None if there is no such patient."""
@@ -146,7 +149,7 @@ class MemberDirectory:
 
     async def chart(self, pid: bytes, linked: Sequence[bytes] = ()) -> Chart:
         """Return the state that decides access to a patient now. `linked` has duplicates that may not be recorded."""
-        return await (self._charts.with_linked(pid, linked) if linked else self._charts.of(pid))
+        return await self._charts.of(pid, linked)
 
     async def chart_of(self, patient: str, purpose: str = "") -> tuple[bytes | None, Chart]:
         """Return `pid_for` and `chart` in one request, unless the patient has to be enrolled first."""

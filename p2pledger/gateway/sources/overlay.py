@@ -58,6 +58,7 @@ _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
 _NOT_LOCATED = "Records may be missing, because the gateway's database is unavailable. Try again shortly."
 _MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
+_NOT_ENROLLED = "The records of a merged chart may be missing, because the hospital's database is unavailable."
 V = TypeVar("V", Match, GrantedRecord)
 
 
@@ -286,6 +287,8 @@ class OverlayReader:
         others = await self.authoriser.merged(query, requester, patient)
         warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
         merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
+        if tuple(resource_types) != ("Patient",) and self.authoriser.directory.unrecorded.lacks_charts(patient):
+            warnings += [_NOT_ENROLLED] * query.is_about(patient)
         if is_alone:
             others = ()
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.

@@ -56,6 +56,8 @@ class PatientWriter:
             raise RequestError(_OTHERS_INSIDE)
         await self._require_decided_links(item, earlier)
         if enrolment is not None:
+            if earlier is not None and enrolment.unrecorded.of(name := str(earlier.resource.get("id"))):
+                await enrolment.enrol(name)  # The write could remove the only trace of a duplicate.
             before = () if earlier is None else entry_of(earlier, self.upstream.base).identifiers
             added = [one for one in entry_of(item, self.upstream.base).identifiers if one not in before]
             await enrolment.enrol_by_identifiers(added)

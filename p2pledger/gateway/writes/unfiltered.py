@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.errors import NO_SERVICE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -51,7 +51,11 @@ class UnfilteredRecords:
     async def charts(self, patient: str) -> tuple[str, ...]:
         """Return a patient's id, and those that she is merged with."""
         if patient not in self._charts:
-            self._charts[patient] = (patient, *await self.records.authoriser.directory.merged(patient))
+            directory = self.records.authoriser.directory
+            merged = await directory.merged(patient)
+            if directory.unrecorded.lacks_charts(patient):  # A condition could miss its match.
+                raise RequestError(NO_SERVICE, "a duplicate of this patient cannot be enrolled just now")
+            self._charts[patient] = (patient, *merged)
         return self._charts[patient]
 
     async def hidden_among(self, items: Sequence[ExtractedResource]) -> list[ExtractedResource]:

@@ -162,7 +162,7 @@ async def test_an_opening_looks_for_merges_once_and_a_new_link_counts_after_a_se
         place.consent(name)
     before = requests(place)
     assert ids(await place.get(SEARCH)) == ids(await place.get(SEARCH)) == ["pulse"]
-    assert (requests(place) - before)["office: EnrolWithDetails"] == 1
+    assert (requests(place) - before)["office: EnrolForRead"] == 1
     place.behind.put(person("ann", link=[link("replaces", "twin")]))
     frozen_time.now_s += 1
     assert ids(await place.get(SEARCH)) == ["pulse", "twins"]

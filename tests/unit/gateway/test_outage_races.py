@@ -11,7 +11,7 @@ from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_readers import StaffReaders
 from p2pledger.health.identity.credentials import CredentialRevoke
-from p2pledger.vault.enrolment_wire import EnrolWithDetails
+from p2pledger.vault.enrolment_wire import EnrolForRead
 from p2pledger.vault.judge_wire import GetChartNames
 from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
@@ -142,7 +142,7 @@ def test_an_emergency_summary_respects_a_duplicates_ban_while_the_search_for_cha
 
 
 def test_an_emergency_summary_opens_if_the_vault_service_fails_to_follow_links(monkeypatch):
-    _fail_at(monkeypatch, EnrolWithDetails)
+    _fail_at(monkeypatch, EnrolForRead)
     assert play(Case(_WITH_TWIN, (_GLASS,))).exchanges[-1].status == 200
 
 

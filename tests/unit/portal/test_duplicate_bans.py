@@ -192,7 +192,10 @@ async def test_a_home_without_gateway_settings_has_links_followed_or_doctor_fail
         with monkeypatch.context() as patch:
             refuse_writes(patch)
             assert len(await gateway_bases(tables)) == 2, "no gateway could have announced itself"
-        assert not await gateway_bases(tables)
+        assert len(await gateway_bases(tables)) == 2, "writes have only just resumed"
+        note_gateway(tables, place.running.directory.people, place.url)
+        tables._now_s = lambda: time.time() + 86_401 + 300
+        assert await gateway_bases(tables) == [[place.url]]
 
 
 WAYS = {"console", "offline", "partner", "gateway", "command"}
@@ -302,8 +305,8 @@ async def test_a_link_that_cannot_be_recorded_brings_its_ban_and_no_other(tmp_pa
         link = {"type": "replaced-by", "other": {"reference": "Patient/harmless"}}
         place.behind.put({"resourceType": "Patient", "id": "twin", "link": [link]})
         assert await opened() == set()
-        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 503
         assert [one.purpose for one in place.log("ann")] == ["BTG"] * 8, "refused attempts are logged too"
+        assert (await read_in_emergency(place, "Observation?patient=ann")).status_code == 403
         monkeypatch.setattr(CustodianDispatcher, "answer", fail)
         assert await opened({"offline", "command"}) == set()
         with place.tables.reading() as rows:
