@@ -115,7 +115,7 @@ class PatientRegistry:
         """Like `enrol_entries`, but if a known patient's changes cannot be stored, say what they mean for her chart."""
         found = await self._unchanged(system, entries, wait_s)
         if found is None:
-            if await self.read(lambda patients: patients.own((system, entries[0].id))) is None:
+            if not await self.read(lambda patients: patients.is_known(system, entries[0])):
                 found = await self._store(system, entries)
             elif (found := await self._store_soon(system, entries)) is None:
                 return await self._preview(system, entries)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
+from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry, UnrecordedChange
 from p2pledger.wallet.keyring import Custodian
@@ -22,6 +23,8 @@ def preview_enrolment(
         patients = EnrolmentRows(rows, custodian)
         unknown = {one.id for one in entries if patients.own((system, one.id)) is None}
         found = patients.enrol(system, entries)
+        if found[0].is_new:  # Another Patient has just taken the identity from her admission.
+            raise Unavailable("the database accepts no writes, so this patient cannot be enrolled")
         new = {one.pid for one in found if one.is_new}
         heirs = (one.pid for one in found if one.pid is not None and one.pid not in new)
         inherited = [(pid, Bytes16(one)) for pid in heirs for one in patients.reviews.binding(pid) if one not in new]

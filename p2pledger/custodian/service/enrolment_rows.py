@@ -135,6 +135,12 @@ class EnrolmentRows:
         """Return whether `enrol` would change nothing for this entry."""
         return self.news_in(system, entry) is None
 
+    def is_known(self, system: str, entry: PatientEntry) -> bool:
+        """Return whether a Patient of a known server has an identity, or would get one that an admission has made."""
+        if self.index.find((system, entry.id)) is not None:
+            return self.own((system, entry.id)) is not None
+        return self.index.has_system(system) and self._admitted(system, entry) is not None
+
     def news_in(self, system: str, entry: PatientEntry) -> Literal["identity", "details"] | None:
         """Return whether an entry has news about who the patient is, only a new name or date of birth, or neither."""
         person = self.index.find((system, entry.id))

@@ -61,7 +61,7 @@ class EmergencySummaries:
         if not member.reader.may_break_glass:
             raise refusal(query, member)
         requester = requester_for(query, member, self.directory, ACCESS_MS)
-        pid = await self.directory.pid(patient) if query.is_about(patient) else None
+        pid = await self.directory.pid_for(patient, requester.purpose) if query.is_about(patient) else None
         if pid is None:
             await self.timing.wait()
             raise RequestError(NOT_FOUND)

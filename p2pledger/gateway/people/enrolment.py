@@ -202,15 +202,25 @@ class UpstreamPatients:
 
     async def enrol_at_first_sight(self, patient: str) -> EnrolledPatient | None:
         """Like `enrol`, but also find a Patient that is too new for the server's search index."""
-        found = await self.enrol_for_read(patient)  # Only these replies are cached for an outage of the service.
-        if self.unrecorded.of(patient) is not None:
-            return await self.enrol(patient)
+        found = await self._find_at_first_sight(patient)
+        return found if self.unrecorded.of(patient) is None else await self.enrol(patient)
+
+    async def _find_at_first_sight(self, patient: str) -> EnrolledPatient | None:
+        """Like `enrol_at_first_sight`, but find an admitted patient even if her FHIR id cannot be stored.
+
+        Until it is stored, another Patient with her number gets the same pid. So her consents must permit nothing by
+        it, and it serves only for breaking the glass.
+        """
+        found = await self.enrol_for_read(patient)
         if found is None and _includes_linking(await self.upstream.capabilities()):
-            return (await self._enrol_cached({}, await self._entries([patient]))).patient
+            reply = await self._enrol_cached({}, entries := await self._entries([patient]))
+            return (reply if reply.unrecorded is None else await self._store(entries)).patient
         return found
 
     async def enrol_in_emergency(self, patient: str) -> bytes | None:
-        """Return a provisional pid for a patient whose enrolment is held after a restore, or None for any other."""
+        """Return the pid under which to break the glass. It is provisional while enrolment is held after a restore."""
+        if (found := await self._find_at_first_sight(patient)) is not None and found.pid is not None:
+            return found.pid
         entry = next(iter(await self._entries([patient])), None)
         return None if entry is None else await self.custodian.enrol_in_emergency(self.system, entry, self.wait_s)
 

@@ -100,11 +100,11 @@ class MemberDirectory:
         return None if enrolled is None else enrolled.pid
 
     async def pid_for(self, patient: str, purpose: str) -> bytes | None:
-        """Like `pid`, but for breaking the glass also find a patient whose enrolment is held after a restore."""
-        pid = await self.pid(patient)
-        if pid is None and purpose == "BTG" and self.enrolment is not None:
-            return await self.enrolment.enrol_in_emergency(patient)
-        return pid
+        """Like `pid`, but for breaking the glass also find a patient whose enrolment has to wait."""
+        if purpose != "BTG" or self.enrolment is None:
+            return await self.pid(patient)
+        known = await self.pid_at(self.custodian.organisation, self.people, patient)
+        return known or await self.enrolment.enrol_in_emergency(patient)
 
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
@@ -160,10 +160,11 @@ class MemberDirectory:
                 raise
             return pid, await self.chart(pid)
         if pid is None and self.enrolment is not None and is_fhir_id(patient):
-            await self.enrolment.enrol_at_first_sight(patient)
-            pid, chart = await self._charts.find(DescribePatientOf(self.people, patient))
-            if pid is None and purpose == "BTG" and (held := await self.enrolment.enrol_in_emergency(patient)):
-                return await self._charts.find(DescribePatient(held))
+            if purpose != "BTG":
+                await self.enrolment.enrol_at_first_sight(patient)
+            elif found := await self.enrolment.enrol_in_emergency(patient):
+                return await self._charts.find(DescribePatient(found))
+            return await self._charts.find(DescribePatientOf(self.people, patient))
         return pid, chart
 
     def _cached_pid(self, patient: str) -> bytes | None:

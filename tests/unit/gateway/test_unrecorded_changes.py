@@ -76,6 +76,23 @@ async def test_a_write_lock_shuts_no_chart_and_a_later_ban_holds(hospital, monke
         assert not await chart.judge.chain.is_current(), "a lease must not keep this chart"
 
 
+async def test_only_the_glass_opens_an_admitted_patient_whose_fhir_id_cannot_be_stored(hospital, monkeypatch):
+    place, pid = hospital.place, await hospital.registry.enrol([(MRN, "eve")])
+    ban(place, place.patient("other"))
+    hospital.has("eve")
+    with monkeypatch.context() as outage:
+        refuse_writes(outage)
+        for path in ("Observation/pulse-eve", "Observation?patient=eve"):
+            assert "pulse-eve" in (answer := await hospital.in_emergency(path)).text and answer.status_code == 200
+            assert (await place.get(path)).status_code == 503
+        assert (await hospital.in_emergency("Patient/eve/$summary")).status_code == 200
+        assert (await hospital.in_emergency("Observation?patient=unenrolled")).status_code == 503
+        place.behind.put(person("eve", link=[link("replaces", "other")]))
+        assert (await hospital.in_emergency("Observation?patient=eve")).status_code == 403
+    await place.running.directory.enrolment.record_changes()
+    assert hospital.pid("eve") == pid and ("BTG", Code.OK) in hospital.log("eve")
+
+
 async def test_beside_an_older_vault_service_the_chart_stays_shut(hospital, monkeypatch):
     answer = CustodianDispatcher.answer
 
