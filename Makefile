@@ -62,14 +62,19 @@ $(VENV)/.native: $(VENV)/.runtime requirements/native.txt native/Cargo.toml $(wi
 	@if command -v cargo >/dev/null; then $(MAKE) --silent native >/dev/null 2>&1 || true; fi
 	@touch $@
 
-native: $(VENV)/.runtime  ## build the optional Rust extension; the tests and benchmarks do so if Rust is installed
+native: $(VENV)/.runtime  ## build the optional Rust extension; tiers 2 to 4 and the benchmarks do so if Rust is installed
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/native.txt
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --force-reinstall ./native
 	$(PY) native/check_pins.py
 	@touch $(VENV)/.native
 
-$(VENV)/.dev: $(VENV)/.runtime $(VENV)/.native requirements/dev.txt | $(VENV)/.plugin
-	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/dev.txt
+# What tier 1 needs. It does not wait for a first build of the Rust extension, but keeps an existing one up to date.
+# Most of the installed modules are never imported, so pip does not compile them.
+$(VENV)/.tools: $(VENV)/.runtime requirements/dev.txt | $(VENV)/.plugin $(wildcard $(VENV)/.native)
+	$(PY) -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r requirements/dev.txt
+	@touch $@
+
+$(VENV)/.dev: $(VENV)/.tools $(VENV)/.native
 	@touch $@
 
 $(VENV)/.model: $(VENV)/.runtime requirements/model.txt
@@ -118,7 +123,7 @@ $(VENV)/.docs: $(VENV)/.dev requirements/docs.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/docs.txt
 	@touch $@
 
-reference: $(VENV)/.dev  ## regenerate docs/reference from the code
+reference: $(VENV)/.tools  ## regenerate docs/reference from the code
 	$(PY) -m docs.generate
 
 docs: $(VENV)/.docs reference  ## build the manual as a site with search, in build/site; fails on a broken link
@@ -134,11 +139,11 @@ gateway: $(VENV)/.gateway  ## a hospital's FHIR server behind the gateway, with 
 
 test: lint types imports test-fast  ## tier 1, before every commit: lint, types, import rules and the fast tests
 
-# Importing the tests compiles them. On a fresh clone, every worker would otherwise do that for itself.
+# Importing the tests compiles them. CI does that on its second core while mypy runs.
 collect: $(VENV)/.dev
 	$(PYTEST) --collect-only -q -m smoke
 
-test-fast: $(VENV)/.dev  ## the fast tests alone; lists the slowest, which may need the `slow` marker
+test-fast: $(VENV)/.tools  ## the fast tests alone; lists the slowest, which may need the `slow` marker
 	$(PYTEST) $(BY_FILE) --tier fast --durations 10
 
 test-full: $(VENV)/.dev  ## tier 2: the slow tests, the simulator and real node processes; does not repeat tier 1
@@ -180,18 +185,18 @@ coverage: $(VENV)/.dev  ## branch coverage of the in-process tests (COVER=PATH f
 	$(BIN)/coverage html --directory build/coverage
 	$(BIN)/coverage report
 
-format: $(VENV)/.dev  ## sort imports and format the Python code
+format: $(VENV)/.tools  ## sort imports and format the Python code
 	$(BIN)/ruff check --select I --fix $(SOURCES)
 	$(BIN)/ruff format $(SOURCES)
 
-lint: $(VENV)/.dev  ## ruff
+lint: $(VENV)/.tools  ## ruff
 	$(BIN)/ruff check $(SOURCES)
 	$(BIN)/ruff format --check $(SOURCES)
 
-types: $(VENV)/.dev  ## mypy --strict
+types: $(VENV)/.tools  ## mypy --strict
 	$(BIN)/mypy
 
-imports: $(VENV)/.dev  ## the import rules of docs/architecture.md
+imports: $(VENV)/.tools  ## the import rules of docs/architecture.md
 	$(BIN)/lint-imports
 
 unit: $(VENV)/.dev  ## the fast and slow tests that run in one process, without the simulator

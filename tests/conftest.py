@@ -1,14 +1,16 @@
 """Fixtures and hooks for all tests: tiers (tiers.py), attack tests (attack.py) and PostgreSQL (postgres.py)."""
 
+import fcntl
 import gc
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import hypothesis
 import pytest
 
 from tests.attack import Without
 from tests.postgres import PostgresServer, redirect_stores
-from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, places
+from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, is_marked_for_later, places
 
 # A busy machine must not fail a test. Where CI is set, Hypothesis also draws the same examples in every run.
 hypothesis.settings.register_profile(
@@ -66,6 +68,23 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep the fast tier from importing a file only to deselect all its tests. None leaves the decision to pytest."""
+    if config.getoption("--tier") == "fast" and collection_path.match("test_*.py"):
+        return is_marked_for_later(collection_path.read_text(encoding="utf-8")) or None
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let workers take turns at each file, so that one compiles it and the others load the result."""
+    if not (hasattr(collector.config, "workerinput") and isinstance(collector, pytest.Module)):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

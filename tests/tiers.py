@@ -7,6 +7,7 @@ not depend on timing are cut into *slices* of a few minutes, and each CI run tak
     python -m tests.tiers COMMIT      print the slice for a commit hash
 """
 
+import re
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -53,6 +54,8 @@ SLICES = [f"{group}-{number}" for group, count in GROUPS.items() for number in r
 _GROUP_MARKERS = {"long": "seeds", "pages": "browser"}
 """Markers that are short for `extended(group)`."""
 
+_LATER_FILE = re.compile(r"^pytestmark = .*\bmark\.(slow|process|system|extended|long|pages)\b", re.MULTILINE)
+
 COLLECTED = pytest.StashKey[list[pytest.Item]]()
 """All collected tests, before any were deselected."""
 
@@ -83,6 +86,11 @@ def places(items: Sequence[pytest.Item]) -> list[Place]:
         found.append(Place("extended", group, slice_))
         dealt[group] += 1
     return found
+
+
+def is_marked_for_later(source: str) -> bool:
+    """Return whether a test file's `pytestmark` puts all its tests into later tiers, without importing the file."""
+    return _LATER_FILE.search(source) is not None and "mark.smoke" not in source
 
 
 def slice_for(commit: str) -> str:

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.tiers import COLLECTED, GROUPS, SLICES, Place, places, slice_for
+from tests.tiers import COLLECTED, GROUPS, SLICES, Place, is_marked_for_later, places, slice_for
 
 ROOT = Path(__file__).parents[2]
 GATE = ("test", "test-full", "test-system")
@@ -48,17 +48,53 @@ def is_selected(run: argparse.Namespace, item: pytest.Item, place: Place) -> boo
 
 @pytest.fixture(scope="module")
 def collected(pytestconfig: pytest.Config) -> list[tuple[pytest.Item, Place]]:
-    """Every test that this run collected, in whichever tier. Under `make test`, that is all but tests/browser."""
+    """Every test that this run collected, in whichever tier. `make test-full` collects all but tests/browser."""
     items = pytestconfig.stash[COLLECTED]
     return list(zip(items, places(items), strict=True))
 
 
+@pytest.fixture(scope="module")
+def fast_files(collected) -> set[Path]:
+    return {item.path for item, place in collected if place.tier == "fast"}
+
+
+def is_searched(path: Path, config: pytest.Config) -> bool:
+    """Return whether this run looked for tests at `path`, as the make targets do everywhere."""
+    return any(path.is_relative_to(config.invocation_params.dir / argument) for argument in config.args)
+
+
+def test_the_fast_tier_covers_every_package(fast_files, pytestconfig) -> None:
+    """Fast tests import each package by name, and each package's folder of unit tests has some of them."""
+    unit = ROOT / "tests" / "unit"
+    if is_searched(unit, pytestconfig):
+        packages = {path.parent.name for path in ROOT.glob("p2pledger/*/__init__.py")}
+        imported = {name for file in fast_files for name in re.findall(r"from p2pledger\.(\w+)", file.read_text())}
+        assert packages and packages - imported == set()
+        folders = {path.parent for path in unit.glob("*/__init__.py")}
+        assert folders - {folder for file in fast_files for folder in file.parents} == set()
+
+
+def test_the_fast_tier_has_tests_of_every_guarantee(fast_files, pytestconfig) -> None:
+    paragraphs = re.findall(r"\*\*Shown by\*\*(?:.+\n)+", (ROOT / "docs" / "guarantees.md").read_text())
+    assert len(paragraphs) == 7
+    if is_searched(ROOT / "tests", pytestconfig):
+        for paragraph in paragraphs:
+            assert fast_files & {ROOT / link for link in re.findall(r"\(\.\./(tests/\S+\.py)\)", paragraph)}, paragraph
+
+
+@pytest.mark.slow  # This and the next two need the files that the fast tier does not collect.
+def test_no_fast_test_is_in_a_file_that_the_fast_tier_ignores(fast_files) -> None:
+    assert [file for file in fast_files if is_marked_for_later(file.read_text())] == []
+
+
+@pytest.mark.slow
 def test_the_gate_runs_each_of_its_tests_once_and_no_extended_test(collected) -> None:
     runs = list(pytest_runs(*GATE))
     times = [(item, place, sum(is_selected(run, item, place) for run in runs)) for item, place in collected]
     assert [item.nodeid for item, place, count in times if count != (0 if place.tier == "extended" else 1)] == []
 
 
+@pytest.mark.slow
 def test_make_test_extended_runs_every_extended_test(collected) -> None:
     runs = list(pytest_runs("test-extended"))
     extended = [(item, place) for item, place in collected if place.tier == "extended"]
@@ -69,6 +105,20 @@ def test_make_test_extended_runs_every_extended_test(collected) -> None:
 @pytest.mark.parametrize("name", SLICES)
 def test_make_runs_a_slice_by_name(name: str) -> None:
     assert [(run.paths, run.slice) for run in pytest_runs("test-slice", f"SLICE={name}")] == [(["tests"], name)]
+
+
+@pytest.mark.parametrize(
+    ("source", "is_later"),
+    [
+        ("pytestmark = pytest.mark.slow", True),
+        ("pytestmark = [pytest.mark.timeout(9), pytest.mark.extended('peers')]", True),
+        ("pytestmark = pytest.mark.timeout(9)\n@pytest.mark.slow", False),
+        ("pytestmark = pytest.mark.slow\n@pytest.mark.smoke", False),
+        ("class TestOne:\n    pytestmark = pytest.mark.slow", False),
+    ],
+)
+def test_the_fast_tier_ignores_only_files_that_are_marked_as_a_whole(source: str, is_later: bool) -> None:
+    assert is_marked_for_later(source) == is_later
 
 
 def test_ci_runs_the_gate_and_one_slice() -> None:
