@@ -73,6 +73,7 @@ def test_only_archived_blocks_below_the_tip_are_thinned(ledger: Ledger, gone: in
         ledger.apply([Thin(Height(upto))])
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 80), max_size=20))
 def test_thinning_opens_no_gap_of_more_than_64_heights(gaps: list[int]) -> None:
     before = list(accumulate(gaps))

@@ -35,6 +35,7 @@ def test_real_replicas_refuse_the_unlawful_step_of_a_counterexample_and_no_other
 SAMPLE = load("sample")[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(len(SAMPLE)))
 def test_real_replicas_do_whatever_the_safe_model_does(number: int) -> None:
     """P2 to P13: random behaviours, with hidden certificates, lying NEW-VIEWs and equivocation."""

@@ -64,6 +64,7 @@ def _genuine(mutant: Mutant) -> bytes:
     return code.co_code + repr(code.co_consts).encode()
 
 
+@pytest.mark.slow
 def test_every_function_with_mutants_is_found() -> None:
     """Methods, properties and functions alike; an unknown one would never be planted."""
     for mutant in {mutant.where: mutant for mutant in all_mutants().values()}.values():

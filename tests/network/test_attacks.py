@@ -162,6 +162,7 @@ async def sessions_of(accounts: list[SigningKey], settings: ClientSettings) -> i
 STRANGERS = [SigningKey(sha256(bytes([i]))) for i in range(6)]
 
 
+@pytest.mark.slow
 @pytest.mark.attack("T3")
 @pytest.mark.parametrize(
     ("check", "settings", "accounts"),

@@ -15,10 +15,11 @@ from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.sim.members import adopt
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 PARAMETERS = Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=5)
 
 
-@pytest.mark.slow
 def test_from_four_to_seven_and_to_four_others() -> None:
     """P17: each step under load, the primaries included; who left votes no more and still follows."""
     world = World(1, candidates=3, parameters=PARAMETERS)
@@ -37,7 +38,6 @@ def test_from_four_to_seven_and_to_four_others() -> None:
     world.observer.concluded(world.now)
 
 
-@pytest.mark.slow
 def test_who_was_away_for_several_epochs_comes_back() -> None:
     """P16: the others show it the end of its own epoch, and there it sees what follows."""
     world = World(2, candidates=1, parameters=PARAMETERS)
@@ -54,7 +54,6 @@ def test_who_was_away_for_several_epochs_comes_back() -> None:
     assert len(set(world.heights())) == 1
 
 
-@pytest.mark.slow
 def test_a_home_from_before_the_epoch_asks_before_it_votes() -> None:
     """P18, P20: it has forgotten what it said in it, and one other member cannot know all of that."""
     world = World(3, parameters=PARAMETERS)
@@ -79,7 +78,6 @@ def test_a_home_from_before_the_epoch_asks_before_it_votes() -> None:
     assert len(set(world.heights())) == 1
 
 
-@pytest.mark.slow
 def test_a_silence_outlasts_its_epoch() -> None:
     """P18, P20: what a lost journal forgot may lie in the next epoch, too."""
     world = World(4, parameters=PARAMETERS)

@@ -295,6 +295,7 @@ def test_the_chain_settles_after_the_last_transaction_and_then_rests() -> None:
     assert world.heights() == settled
 
 
+@pytest.mark.slow
 def test_a_quiet_chain_has_a_heartbeat() -> None:
     """P15: one empty block per heartbeat, so that block time moves."""
     world = World(3, parameters=parameters(timeout_ms=300, timeout_cap_ms=2_400, heartbeat_ms=1_000))

@@ -21,6 +21,8 @@ from p2pledger.primitives.ids import Epoch, Height, View
 from p2pledger.sim.world import World
 from tests.scenarios.stage import Stage, parameters
 
+pytestmark = pytest.mark.slow
+
 
 def work(world: World, ms: int, at: int = 0) -> None:
     """Transactions at one node, a few each second."""
@@ -37,7 +39,6 @@ def voters(world: World) -> list[bool]:
     return [replica.is_active and replica.may_sign and replica.view == view for replica in replicas]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 7])
 def test_who_left_a_view_alone_is_joined_in_the_next_one(n: int) -> None:
     """P10b: cut off for two seconds it gives up on a primary that was never away; soon all vote again."""
@@ -53,7 +54,6 @@ def test_who_left_a_view_alone_is_joined_in_the_next_one(n: int) -> None:
     assert voters(world) == [True] * n
 
 
-@pytest.mark.slow
 def test_who_may_not_sign_in_a_view_is_joined_as_well() -> None:
     """P10b, P20: a validator that lost its journal can only plead, unsigned."""
     world = World(2, amnesiacs=frozenset({3}))
@@ -66,7 +66,6 @@ def test_who_may_not_sign_in_a_view_is_joined_as_well() -> None:
     assert voters(world) == [True] * 4
 
 
-@pytest.mark.slow
 def test_a_quiet_chain_goes_on_for_who_waits_for_a_height() -> None:
     """P15, P20: a lost journal costs seconds, though nobody sends anything; then the chain is quiet again."""
     world = World(2, amnesiacs=frozenset({3}), parameters=Parameters())

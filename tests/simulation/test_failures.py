@@ -71,6 +71,7 @@ def test_an_exception_before_the_first_block_fails_the_run():
     assert "KeyError" in failure_of(Counting(Stillborn())).finding.headline
 
 
+@pytest.mark.slow
 def test_a_decoder_that_raises_on_a_byzantine_validators_junk_fails_unless_it_is_the_codecs_refusal():
     class Careless(Counter):
         def decode(self, operations):
@@ -120,6 +121,7 @@ def test_nodes_do_not_share_an_application_even_if_it_cannot_be_copied_whole():
     assert "wrote {b'salt': b'1'}" in str(failure)
 
 
+@pytest.mark.slow
 def test_a_restart_loses_what_an_application_kept_in_memory():
     class Calls(Counter):
         calls = 0
@@ -156,6 +158,7 @@ class Modelled(Counting):
             assert request.events == (b"%d" % model,)
 
 
+@pytest.mark.slow
 def test_a_wrong_answer_fails_the_check_of_the_history():
     class Stale(Counter):
         def execute(self, operation, call, state):

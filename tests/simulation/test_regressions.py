@@ -26,6 +26,7 @@ FOUND = {
 """What each scenario file showed when it was saved."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(path.stem for path in SCENARIOS.glob("*.json")))
 def test_it_stays_fixed(name: str) -> None:
     """One alone: p2pledger sim replay tests/simulation/scenarios/NAME.json."""

@@ -11,6 +11,8 @@ from p2pledger.primitives.codec import encode
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 def after_a_lone_transaction(rules=3):
     """Return a world in which nobody has asked for a proof, and the height of its last transaction."""

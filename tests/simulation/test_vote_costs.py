@@ -79,6 +79,7 @@ def test_a_vote_beyond_the_quorum_is_still_evidence(order, via):
     assert node.notes.count("equivocation_seen") == 1
 
 
+@pytest.mark.slow
 def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
     whole, degraded = block_cost(10, blocks=3), block_cost(10, crashed=1, blocks=3)
     assert max(whole.signature_checks, degraded.signature_checks) <= 2 * 7 + 1

@@ -10,6 +10,8 @@ from p2pledger.node.home.home import KEY_NAMES
 from p2pledger.primitives.errors import Code
 from tests.compromise import DEEDS, KINDS, outcomes, report, table
 
+pytestmark = pytest.mark.slow
+
 PERSON = {"rotate the person's own key"}
 MEMBER = {"see the patient's log", "see all state", "register a sham practitioner", "rotate its organisation's key"}
 CAN: dict[str, set[str]] = {
@@ -51,7 +53,6 @@ CAN: dict[str, set[str]] = {
 """What each key alone is for, written down by hand; everything else must be refused."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind.name for kind in KINDS])
 def test_what_a_key_alone_can_do(kind: str) -> None:
     """F-22: exactly this."""

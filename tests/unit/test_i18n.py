@@ -37,6 +37,7 @@ def test_a_language_has_the_sentences_and_placeholders_of_english(language: str)
         assert not {"{", "}"} & set(PLACEHOLDER.sub("", text)), path
 
 
+@pytest.mark.slow
 def test_every_sentence_that_the_python_code_names_exists() -> None:
     """The portal's type check does this for TypeScript. A sentence with plurals is a group of them."""
     known = {name for path in sentences("en") for name in (path, path.rpartition(".")[0])}

@@ -4,6 +4,10 @@ import ast
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 PRODUCT = Path(__file__).parents[2] / "p2pledger"
 INDEPENDENT = ("sim/checker/", "records/standalone_verify.py")
 """These verify the product without sharing its code, so they have their own versions of its types."""

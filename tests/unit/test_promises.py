@@ -1,6 +1,10 @@
 """What we claim to hold is tested, and what is not tested is not claimed."""
 
+import pytest
+
 from tests.promises import citations, promises, report
+
+pytestmark = pytest.mark.slow
 
 
 def test_every_row_that_is_said_to_hold_has_a_test() -> None:

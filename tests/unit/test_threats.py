@@ -2,7 +2,11 @@
 
 import re
 
+import pytest
+
 from tests.threats import report, shown_attacks, threats
+
+pytestmark = pytest.mark.slow
 
 
 def test_every_row_has_an_attack_test_or_a_reason() -> None:

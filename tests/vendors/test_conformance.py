@@ -14,6 +14,8 @@ from tests.peers.jpa_server import Server
 from tests.vendors.hosting import vendor_place
 from tests.vendors.mocks import MOCKS
 
+pytestmark = pytest.mark.slow
+
 _CATEGORIES = {"Observation": ["k0", "k1"], "CarePlan": ["k0", "k1"]}
 
 
@@ -51,7 +53,6 @@ async def compare(folder, vendors, paths, writes):
             assert [await write(gateway, write.__name__) for write in writes] == effects, vendor
 
 
-@pytest.mark.slow
 async def test_a_sample(tmp_path):
     await compare(tmp_path, ["oracle-health"], suite.COMBINED[3:10], [])
 

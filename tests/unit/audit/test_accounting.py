@@ -235,6 +235,7 @@ def test_part_2_disclosures_carry_consent_copy_and_notice_in_every_form() -> Non
 # Documents
 
 
+@pytest.mark.slow
 def test_the_page_shows_what_was_accounted_and_no_markup_of_others() -> None:
     """A name with markup in it is text."""
     rows = rows_of(legal(), line("treated"))
@@ -256,6 +257,7 @@ def test_the_pdf_is_one_with_the_same_text() -> None:
     assert to_pdf(accounted()).startswith(b"%PDF-")
 
 
+@pytest.mark.slow
 def test_the_pdf_says_what_the_page_says() -> None:
     """Every word of the page, in its order, however the lines were broken."""
     found = accounted(*rows_of(legal(), line("treated")), addresses={"Amt Agency": "1 Main Street"})
@@ -309,6 +311,7 @@ def font_with(letters: str, path: Any) -> Any:
     return path
 
 
+@pytest.mark.slow
 def test_a_name_is_written_correctly_or_the_pdf_is_refused(tmp_path: Any) -> None:
     font = font_with("Ş山田محمدכהן", tmp_path / "font.ttf")
 

@@ -57,6 +57,7 @@ def test_the_verdict_follows_from_all_rounds(before, after, word):
     assert throughput_verdict(before, after) == word
 
 
+@pytest.mark.slow
 def test_noise_in_many_points_is_rarely_called_a_change():
     """Judged one by one, some of twenty points would look worse in most comparisons."""
     chance = Random(1)

@@ -72,5 +72,6 @@ def test_damaged_results_are_refused_by_name(tmp_path):
         load_results(tmp_path)
 
 
+@pytest.mark.slow
 def test_the_gateway_benchmark_has_more_charts_than_there_are_samples():
     assert len(dict(copies(7))) == 7

@@ -57,6 +57,7 @@ def test_what_was_not_calibrated_is_refused_and_would_be_measured(line, tmp_path
     assert stage.workload == "health" or any(one.payload_bytes or one.operations == 2 for one in stage.points)
 
 
+@pytest.mark.slow
 def test_the_cpu_limits_the_peak(tmp_path):
     """At 5 ms for each transaction, one core can do at most 200 a second."""
     peak = '[[stages.points]]\nname = "peak"\nin_flight = 100\nwarm_up_s = 1\nduration_s = 3\nproofs = 0.5\n'
@@ -67,6 +68,7 @@ def test_the_cpu_limits_the_peak(tmp_path):
     assert results.missing == ["stage s: the simulation ignores proofs"]
 
 
+@pytest.mark.slow
 def test_the_network_limits_the_latency_and_the_folder_repeats_the_run(tmp_path):
     (first,) = simulated(f"wan = {{ one_way_ms = 80, jitter_ms = 5 }}\n{LIGHT}duration_s = 1\n", tmp_path / "a").points
     assert first.succ > 0 and first.latency.min_s >= 3 * 0.08
@@ -75,6 +77,7 @@ def test_the_network_limits_the_latency_and_the_folder_repeats_the_run(tmp_path)
     assert msgspec.json.encode(load_results(tmp_path / "b").points) == msgspec.json.encode([first])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "ending"), [("crash", "restart"), ("pause", "resume"), ("cut", "heal")])
 def test_losing_the_primary_costs_a_timeout_and_no_transaction(fault, ending, tmp_path):
     faults = f'[{{ at_s = 0.5, do = "{fault}", who = "primary" }}, {{ at_s = 2.5, do = "{ending}" }}]'

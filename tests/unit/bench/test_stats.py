@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import InvalidInput
 FLOATS = st.lists(st.floats(0, 1e6), min_size=1, max_size=200)
 
 
+@pytest.mark.slow
 @given(FLOATS, st.floats(0, 1))
 def test_a_quantile_is_the_smallest_value_that_covers_its_share(values: list[float], share: float) -> None:
     """Nearest rank: at least that share lies at or below it, and less than that share below it."""
@@ -35,6 +36,7 @@ def test_no_values_have_no_quantile() -> None:
         quantile([], 0.5)
 
 
+@pytest.mark.slow
 @given(FLOATS)
 def test_a_distribution_rises_to_its_largest_value(values: list[float]) -> None:
     """Values and shares never fall, and the last point is (largest, 1)."""

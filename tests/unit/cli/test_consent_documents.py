@@ -12,6 +12,8 @@ from p2pledger.records.consent_names import Names
 from tests.consents import KINDS, consent, data, deny, document, permit, purposes
 from tests.unit.cli.town import NAMES, run, said
 
+pytestmark = pytest.mark.slow
+
 EVIDENCE = "e1" * 32
 ALLERGY, ROOM = "a1" * 16, "c3" * 16
 
@@ -63,7 +65,6 @@ def test_a_fhir_consent_is_granted_and_its_card_lets_the_practitioner_in(town, n
     assert json.loads(log.stdout)[-1]["who"] == f"Practitioner/doctor ({doctor}) of {NAMES[1]}"
 
 
-@pytest.mark.slow
 def test_a_reader_without_a_card_need_not_know_what_to_say(town, doctor):
     """F-05: a consent for everybody leaves out a time, of which a short request says nothing."""
     pid = town.enrol("private.wallet", "patient", NAMES[0])
@@ -134,7 +135,6 @@ def test_an_old_file_in_place_of_a_newer_version_is_told(town):
     assert "it is the later version" in run("consent", "import", town.file("old", document("treatment")), *whose).stderr
 
 
-@pytest.mark.slow
 def test_a_newer_copy_of_a_record_is_excluded_or_told(town):
     """F-05: an exclusion reaches it; of a permission for the record the custodian hears that it does not."""
     pid = town.enrol("copies.wallet", "patient")
@@ -192,7 +192,6 @@ def test_a_grant_says_what_stands_against_it_before_it_is_signed(town):
     assert f"consent {refused}" in (said := run(*grant).stderr) and "denies part of the new one" in said
 
 
-@pytest.mark.slow
 def test_a_mother_consents_for_her_child(town, patient):
     """F-30: entered by two organisations; the document is hers, the chart the child's."""
     mother = town.enrol("mother.wallet", "patient", NAMES[0])

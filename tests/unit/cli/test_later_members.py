@@ -13,8 +13,9 @@ from p2pledger.primitives.ids import AccountKey
 from tests.unit.cli.town import NAMES, HomesChain, Town, run, said, served
 from tests.unit.execution.ledger import hash32, id16
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_patients_and_members_go_on(town, patient):
     """A wallet and a home of the founding; their files verify with nothing but the chain id."""
     person = town.as_person("patient.wallet")
@@ -83,7 +84,6 @@ def test_an_organisation_that_joined_later_is_typed_and_shown_by_name(town, pati
     assert "Hill Clinic" in said(run("consent", "grant", "--actor", "organisation:Hull", *wants[2:], *person, expect=2))
 
 
-@pytest.mark.slow
 def test_a_patient_of_an_organisation_that_joined_later(town):
     """No wallet command leaves it out: whoever lost a phrase would lose that chart."""
     clinic = joins_later(town)

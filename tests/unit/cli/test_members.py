@@ -21,6 +21,8 @@ from p2pledger.rules import two
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
 from tests.unit.execution.ledger import hash32
 
+pytestmark = pytest.mark.slow
+
 CITY, LAKE, FUND, AGENCY = NAMES
 
 
@@ -50,7 +52,6 @@ def test_a_second_proposal_is_told_about_the_first(governed: Town) -> None:
     assert f"yours is number 1: remove {AGENCY}" in again.exception.__notes__[0]
 
 
-@pytest.mark.slow
 def test_a_repeated_or_misplaced_step_gets_advice_about_that_step(
     governed: Town, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -77,7 +78,6 @@ def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> Non
     assert "'p2pledger proposal agree 1'" in run("doctor", *governed.as_organisation()).stdout
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("word", ["remove", "suspend"])
 def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     """Each step says what comes next and who is missing."""
@@ -98,7 +98,6 @@ def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     assert shown(governed, "proposals", "list") == []
 
 
-@pytest.mark.slow
 def test_a_new_member_is_admitted_by_its_card(governed: Town) -> None:
     """The card is that of 'node init'; the notice has a date."""
     card = governed.folder / "card.json"
@@ -150,7 +149,6 @@ def test_a_burnt_machine_is_replaced_without_a_vote(governed: Town) -> None:
     assert row["change"] == f"new keys for {AGENCY}"
 
 
-@pytest.mark.slow
 def test_parameters_and_rules_are_proposed_in_words(governed: Town) -> None:
     """What stays is not named; nonsense is told before anybody votes."""
     run("members", "parameters", "timeout_ms=2000", *governed.as_organisation())
@@ -168,7 +166,6 @@ def test_a_seat_is_given_up_without_a_vote(governed: Town) -> None:
     assert "this needs no vote" in done.stderr
 
 
-@pytest.mark.slow
 def test_a_proposal_that_another_has_overtaken_waits_for_nothing(governed: Town) -> None:
     """The member whom the others remove has left by itself."""
     run("members", "remove", AGENCY, *governed.as_organisation())

@@ -10,6 +10,8 @@ from tests.cda import cda
 from tests.mhd import provide
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow
+
 INGEST = ("record", "ingest", "--without-release")
 BUNDLES = files("p2pledger.samples") / "bundles"
 BUNDLE = next(path for path in BUNDLES.iterdir() if path.name.startswith("Fidel_Bins"))
@@ -85,7 +87,6 @@ def test_any_file_can_be_a_record(town, patient, tmp_path):
     assert "does not exist" in said(run(*missing, expect=2))
 
 
-@pytest.mark.slow
 def test_records_that_are_more_sensitive_today_are_listed_and_withheld(town, batch):
     """After the house has made a table of its own."""
     labels = town.home() / "labels"
@@ -115,7 +116,6 @@ def test_a_chart_that_was_about_somebody_else_is_told(town, batch):
     assert "is about Patient/" in made.stderr and "so far" in made.stderr
 
 
-@pytest.mark.slow
 def test_a_cda_document_is_checked_against_the_patient_of_the_chart(town, monkeypatch):
     given = ("--patient", town.enrol("letters.wallet", "patient"), "--without-release", *town.as_organisation())
 
@@ -142,7 +142,6 @@ def test_taking_the_same_file_in_twice_is_refused(town, batch, patient):
     assert "E_DUP" in said(run(*ingest, expect=4))
 
 
-@pytest.mark.slow
 def test_a_batch_that_was_kept_but_not_committed_is_committed_now(town):
     """F-35: a crash between the two is repaired by doing it again."""
     pid = town.enrol("crash.wallet", "patient")
@@ -167,7 +166,6 @@ def test_a_batch_that_was_kept_but_not_committed_is_committed_now(town):
     assert f"{row['records']} of {row['records']} records are restricted" in again.stderr
 
 
-@pytest.mark.slow
 def test_a_changed_record_stands_beside_the_earlier_one(town):
     """As far as the chain's rules know nothing else, which is said; what has not changed is not taken in again."""
     pid = town.enrol("changed.wallet", "patient")
@@ -209,7 +207,6 @@ def test_the_patient_is_who_the_chain_says(town, patient):
     run(*INGEST, BUNDLE, "--patient", "00" * 16, *organisation, expect=6)
 
 
-@pytest.mark.slow
 def test_the_patients_card_is_enough(town):
     """As `wallet card` prints it; a broken one is named."""
     town.enrol("carded.wallet", "patient")
@@ -220,7 +217,6 @@ def test_the_patients_card_is_enough(town):
     run(*INGEST, BUNDLE, "--patient", broken, *town.as_organisation(), expect=78)
 
 
-@pytest.mark.slow
 def test_bulk_files_of_several_patients_need_to_know_who_is_who(town):
     """FHIR-ID=PID, each once; a batch for each."""
     lines = [json.loads(line) for line in (BULK / "Patient.000.ndjson").read_text().splitlines()][:2]
@@ -257,7 +253,6 @@ def test_a_table_says_who_many_patients_are(town):
     assert "--patients TABLE" in said(run(*INGEST, BUNDLE, *town.as_organisation(), expect=2))
 
 
-@pytest.mark.slow
 def test_after_an_interruption_the_same_command_goes_on(town):
     """What the ledger has is passed over, the rest is taken in."""
     lines = [json.loads(line) for line in (BULK / "Patient.000.ndjson").read_text().splitlines()][2:4]
@@ -296,7 +291,6 @@ def test_a_file_with_anything_wrong_leaves_nothing_behind(town, patient):
     assert sorted((town.home() / "vault").rglob("*")) == before
 
 
-@pytest.mark.slow
 def test_only_the_custodian_commits(town, patient):
     """Another hospital is refused by the chain."""
     other = town.as_organisation(NAMES[1])

@@ -16,6 +16,8 @@ from tests.unit.cli import town as stage
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.execution.ledger import founding_of
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_status_names_the_next_step_of_an_upgrade_by_proposal(tmp_path, monkeypatch):
     with town_in(tmp_path, monkeypatch, two.RULES) as town:

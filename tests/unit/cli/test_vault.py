@@ -31,6 +31,8 @@ from tests.unit.custodian.test_ingest import PATIENT, IngestContext
 from tests.unit.fhir.samples import bundle
 from tests.unit.node.test_home import consortium
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:

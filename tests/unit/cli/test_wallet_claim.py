@@ -30,6 +30,8 @@ from p2pledger.wallet.keyring import OrganisationWallet, Wallet
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16
 
+pytestmark = pytest.mark.slow
+
 ANN, TWIN = id16("Ann"), id16("duplicate")
 
 

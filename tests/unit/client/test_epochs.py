@@ -26,6 +26,7 @@ from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, DOCTOR, PATIENT, PID, batch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("epochs", [1, 3, 100])
 async def test_a_client_with_nothing_but_the_genesis_follows(epochs: int) -> None:
     """By itself, page by page; what was proven in the first epoch still is, and so is what happens now."""
@@ -166,6 +167,7 @@ async def test_a_fork_stops_every_client_that_sees_it() -> None:
             await client.log(PID)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer",
     [lambda passages: passages[1:], lambda passages: passages[::-1], lambda _: []],

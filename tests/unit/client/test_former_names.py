@@ -7,6 +7,8 @@ import pytest
 
 from p2pledger.client import LedgerClient
 
+pytestmark = pytest.mark.slow
+
 CURRENT = {
     "told": "ask_unverified",
     "alike": "ask_agreed",

@@ -17,6 +17,7 @@ from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, batch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("position", [0, 1])
 async def test_no_request_waits_for_a_frozen_node(position: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The timeouts are so long that a request which waited for the frozen node would never end."""

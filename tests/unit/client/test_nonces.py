@@ -38,6 +38,8 @@ from tests.unit.client.test_ledger import recorded
 from tests.unit.execution.ledger import key
 from tests.unit.health.world import BERG, TAL
 
+pytestmark = pytest.mark.slow
+
 GATEWAY = key("gateway")
 
 
@@ -277,7 +279,6 @@ async def test_equal_calls_with_one_nonce_in_one_millisecond_are_two_transaction
     assert one.id != other.id
 
 
-@pytest.mark.slow
 async def test_more_clients_than_lanes_and_sessions_share_a_key(chain):
     count, done = ClientSettings().sessions_per_account_max + 6, []
 

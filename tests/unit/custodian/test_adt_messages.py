@@ -25,6 +25,7 @@ def feed(tmp_path):
     return Feed(tmp_path)
 
 
+@pytest.mark.slow
 async def test_an_admission_enrols_once_and_is_answered_to_its_sender(feed):
     admission = message("A01", pid("V1^^^CITY^VN~0042^^^CITY^MR~N9^^^&2.999.1&ISO^NI~5^^^OTHER^MR"), "ZBE|&&|\\")
     header, answer = await feed.send(admission)
@@ -319,6 +320,7 @@ _SAMPLE = message("A40", pid("1^^^CITY&2.9&ISO^MR~2^^^CITY", died="2027"), mrg("
 _PIECES = st.sampled_from([b"", b"|", b"^", b"~", b"\\", b"&", b"\r", b'""', b"A08", b"BIG-5", b"ISO IR87", b"\x1b$B"])
 
 
+@pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(range(len(_SAMPLE))), st.integers(0, 6), _PIECES | st.binary(max_size=3))))
 def test_any_damaged_message_gets_an_acknowledgement(edits):

@@ -77,6 +77,7 @@ def process_of(home: Home) -> VaultProcess:
     return VaultProcess(home, Vault(own_store(home), CUSTODIAN.box), node)
 
 
+@pytest.mark.slow
 def test_records_and_copies_lie_in_the_home_or_in_a_bucket(
     roots: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -196,6 +197,7 @@ def test_a_setting_that_cannot_be_meant_is_named(roots: list[Path], setting: str
         Home.load(roots[0], {f"P2PLEDGER_VAULT__{setting}": value})
 
 
+@pytest.mark.slow
 async def test_members_keep_copies_and_readers_only_fetch(roots: list[Path]) -> None:
     """F-09, F-36: by the key that a caller has proven; and nothing is given while the own node does not answer."""
     home, member = Home.load(roots[0], ANY), Home.load(roots[1], {})

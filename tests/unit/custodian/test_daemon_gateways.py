@@ -37,6 +37,7 @@ def process_of(town: Town) -> VaultProcess:
     return VaultProcess(home, Vault(own_store(home), home.office().box), node)
 
 
+@pytest.mark.slow
 def test_a_gateway_enrols_staff_and_finds_patients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With `vault.gateways`, `staff.csv` and `identity import-identifiers`; other members' gateways are refused."""
     with town_in(tmp_path, monkeypatch) as town:

@@ -37,6 +37,7 @@ def admit(patients: EnrolmentRows, number: str, *others: tuple[str, str]) -> byt
     return Admissions(patients).admit(PatientRecord([(MRN, number), *others], record_systems=frozenset({MRN})))
 
 
+@pytest.mark.slow
 def test_a_recorded_database_keeps_its_meaning(tmp_path: Path) -> None:
     """It has a wallet patient, imported before enrolment existed, and two merged patients who wait for the chain."""
     with closing(sqlite3.connect(tmp_path / "office.db")) as store:

@@ -26,6 +26,7 @@ def tables(tmp_path):
     return Tables(tmp_path / "office.db", CUSTODIAN)
 
 
+@pytest.mark.slow
 def test_recorded_reviews_details_and_deaths(tables):
     """Records 1 and 2 share a national number and were told apart. Record 3 was split from 1, and 2 has died."""
     with tables.transaction() as rows:

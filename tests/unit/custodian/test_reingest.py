@@ -36,6 +36,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, PID
 
+pytestmark = pytest.mark.slow
+
 PATIENT_BOX = BoxKey(sha256(b"patient's box"))
 CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
 WHO = Patient(PID, PATIENT_BOX.public)

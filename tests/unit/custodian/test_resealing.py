@@ -33,6 +33,8 @@ from tests.unit.health.ceremonies import keepers_of
 from tests.unit.health.one_time import announce, secret_of
 from tests.unit.health.world import BERG, PID
 
+pytestmark = pytest.mark.slow
+
 FEVER = {"code": {"coding": [{"system": "urn:house", "code": "fever"}]}, "performer": [{"reference": "Practitioner/7"}]}
 
 

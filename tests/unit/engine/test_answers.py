@@ -24,6 +24,8 @@ from p2pledger.storage.memory import MemoryLedgerStore
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, GENESIS, append, body, header
 
+pytestmark = pytest.mark.slow
+
 
 def busy_world() -> World:
     world = World(3)

@@ -28,6 +28,8 @@ from tests.unit.engine.neighbours import (
     ledger_with,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def renewed(*sources: MemoryLedgerStore) -> Neighbour:
     """A member that lost its disk, and got every block from these."""
@@ -38,7 +40,6 @@ def renewed(*sources: MemoryLedgerStore) -> Neighbour:
     return node
 
 
-@pytest.mark.slow
 def test_disk_after_disk_is_renewed_from_the_others(subtests: pytest.Subtests) -> None:
     """P21: each new ledger serves ranges, from every height on, that a node of 0.1.0 reads and believes."""
     world = chain()
@@ -63,7 +64,6 @@ def test_a_new_member_gets_the_chain_where_no_ledger_has_a_certificate_nearby(di
     assert certified_heights(node.ledger) == certified_heights(sparse)
 
 
-@pytest.mark.slow
 def test_a_liar_does_not_keep_us_from_the_way_down() -> None:
     """Headers that nobody asked for prove nothing, and a silent peer costs its turn."""
     sparse = ledger_with(lambda height: height == TIP)

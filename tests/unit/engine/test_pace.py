@@ -101,6 +101,7 @@ def test_a_view_change_ends_large_blocks() -> None:
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET
 
 
+@pytest.mark.slow
 @given(blocks=st.lists(st.tuples(st.integers(0, 5_000), st.integers(0, 3_000))))
 @pytest.mark.parametrize(("is_adaptive", "most"), [(False, BLOCK_TRANSACTIONS_TARGET), (True, 5_000)])
 def test_the_size_stays_within_its_bounds(is_adaptive: bool, most: int, blocks: list[tuple[int, int]]) -> None:
@@ -116,6 +117,7 @@ def filled(pool: Mempool, count: int) -> None:
         pool.add(transaction(0, nonce), 0)
 
 
+@pytest.mark.slow
 def test_as_much_is_taken_in_as_the_chain_decides_in_two_seconds() -> None:
     """P23: and no more, so that overload is turned away before it costs anything."""
     pool = Mempool()
@@ -155,6 +157,7 @@ def test_a_small_consortium_has_room_for_a_sudden_load_however_idle_it_was(valid
     assert pool.room == room
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_s", "allowed"), [(100, 1_000), (400, 1_600), (700, 2_500)])
 def test_a_lasting_backlog_is_cut_to_four_seconds_of_work(per_s, allowed) -> None:
     """P23: an emergency access waits behind it. Once it is gone, the next sudden load has room again."""

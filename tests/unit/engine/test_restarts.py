@@ -49,6 +49,7 @@ class Overheard(World):
             self.run_until(self.now + 50)
 
 
+@pytest.mark.slow
 def test_a_clock_that_steps_between_restarts_silences_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """P19: one validator is away, so votes travel in relays and all others are needed. Serials only grow.
 

@@ -24,6 +24,7 @@ def test_it_reaches_everybody_once(shape: type, n: int) -> None:
         assert [len(heard) for heard in graph.heard] == [int(i != origin) for i in range(n)]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(2, 8), st.randoms(use_true_random=False), st.floats(0, 1))
 def test_it_reaches_everybody_in_any_connected_graph(n: int, chance: object, density: float) -> None:

@@ -11,6 +11,8 @@ from p2pledger.primitives.ids import Height
 from p2pledger.storage.memory import MemoryLedgerStore
 from tests.unit.engine.neighbours import TIP, chain, ledger_with
 
+pytestmark = pytest.mark.slow
+
 
 class CountingStore:
     """A ledger that counts how many blocks are read."""
@@ -36,7 +38,6 @@ def test_no_stretch_is_read_twice() -> None:
     assert ledger.reads <= TIP + len(starts)
 
 
-@pytest.mark.slow
 @given(
     st.sets(st.integers(1, TIP), max_size=4),
     st.lists(st.tuples(st.integers(1, TIP + 1), st.booleans(), st.booleans()), max_size=20),

@@ -24,6 +24,7 @@ class Model:
         return number not in self.used and max(1, highest - 1023) <= number <= highest + 1024
 
 
+@pytest.mark.slow
 @given(NUMBERS)
 def test_a_number_is_never_used_twice(numbers: list[int]) -> None:
     """A window accepts exactly what a set with the written rule accepts, also after every trip through its bytes."""

@@ -4,6 +4,8 @@ import pytest
 
 from tests.labelled.errors import errors_in
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(("part", "shown", "hidden"), [("tuning", 12, 6), ("held_out", 5, 3)])
 def test_the_labelled_charts_have_their_known_numbers_of_errors(part, shown, hidden):

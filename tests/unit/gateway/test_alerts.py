@@ -24,6 +24,7 @@ from tests.unit.gateway.place import HOUR_MS, Place, observation, place_in
 from tests.unit.gateway.test_late_reports import SEARCH, outage, send_journal
 
 
+@pytest.mark.slow
 async def test_every_metric_in_the_alerts_and_the_dashboard_exists(place: Place) -> None:
     ops_app(place.running)
     await place.get(".well-known/smart-configuration")

@@ -179,6 +179,7 @@ async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) 
         assert shown(await place.ask("GET", "Patient/ann/$everything")) == {"today", *(one["id"] for one in OTHERS)}
 
 
+@pytest.mark.smoke
 async def test_an_earlier_version_is_hidden_with_the_visit_that_a_later_one_names(place: Place) -> None:
     place.patient("ann", *VISITS, observation("result", meta={"versionId": "1"}))
     await grant(place, permit(deny(**data("related", "Encounter/old"))))

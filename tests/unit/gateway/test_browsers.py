@@ -17,6 +17,7 @@ OURS, STRANGE = {"Origin": "https://app.example"}, {"Origin": "https://else.exam
 ALLOWED = "access-control-allow-origin"
 
 
+@pytest.mark.slow
 async def test_discovery_is_open_to_every_origin(place: Place) -> None:
     for path in (".well-known/smart-configuration", "metadata"):
         answer = await place.http.get(f"{place.url}/{path}", headers=STRANGE)
@@ -24,6 +25,7 @@ async def test_discovery_is_open_to_every_origin(place: Place) -> None:
     assert answer.json()["rest"][0]["security"]["cors"] is True
 
 
+@pytest.mark.slow
 async def test_records_are_open_to_the_configured_origins_only(place: Place) -> None:
     place.patient("ann")
     place.consent("ann")

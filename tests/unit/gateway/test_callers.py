@@ -15,6 +15,8 @@ from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_token_needs_signature_issuer_audience_and_time(place: Place) -> None:
     """Each of them wrong by itself ends in 401, and nothing is asked of anybody."""
@@ -157,7 +159,6 @@ def test_scopes_of_both_versions_are_understood(text: str, reads: bool, searches
     assert (scopes.cover("Observation", "r"), scopes.cover("Observation", "s")) == (reads, searches)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reading", ["user/Observation.r", "user/*.r"])
 async def test_a_read_scope_does_not_lift_a_search_filter_in_any_list(place, reading):
     visit, kinds = {"reference": "Encounter/visit"}, ("laboratory", "social-history")

@@ -28,8 +28,9 @@ from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.test_portal_access import with_portal
 from tests.unit.health.world import FOREVER_MS
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("member", [0, 1], ids=["enrolled here", "enrolled at another member"])
 async def test_a_proxy_reads_within_her_powers_and_only_while_she_has_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, member: int

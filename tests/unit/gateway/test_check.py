@@ -18,8 +18,9 @@ from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.cli.town import run
 from tests.unit.gateway.place import Place
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_check_names_what_is_wrong(place: Place) -> None:
     """With the setting that leads there; status 1 unless all is well."""
     settings = place.folder / "gateway.toml"
@@ -112,7 +113,6 @@ def test_a_list_can_be_checked_before_any_service_is_upgraded(tmp_path: Path) ->
     assert "North Wing 2 2 may break the glass" in " ".join(run("gateway", "check", "--staff", path).stdout.split())
 
 
-@pytest.mark.slow
 async def test_with_a_service_of_an_earlier_release_check_reads_the_list_in_the_home(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

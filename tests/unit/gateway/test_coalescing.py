@@ -1,5 +1,6 @@
 """What a program asks about a patient at the same moment is one access: one line in the log."""
 
+import pytest
 import trio
 import trio.testing
 
@@ -9,6 +10,8 @@ from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, observation
+
+pytestmark = pytest.mark.slow
 
 
 async def test_requests_that_come_together_share_an_access(place: Place, frozen_time: FrozenTime) -> None:

@@ -26,6 +26,8 @@ from tests.unit.gateway.test_staff_readers import (
     unlist,
 )
 
+pytestmark = pytest.mark.slow
+
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
 
@@ -75,7 +77,6 @@ async def test_without_a_quorum_the_custodian_opens_it_and_logs_it_later(ward: P
     assert [(line.purpose, line.decision) for line in ward.log("ann")] == [("BTG", Code.OK)] * 2
 
 
-@pytest.mark.slow
 async def test_two_at_the_same_time_get_an_entry_each(ward: Place) -> None:
     """None of them is lost."""
     await summary(ward)
@@ -97,7 +98,6 @@ async def test_without_a_deposited_summary_the_records_are_summarised(ward: Plac
     assert {(line.purpose, line.decision) for line in ward.log("ben")} == {("BTG", Code.OK)}
 
 
-@pytest.mark.slow
 async def test_a_summary_in_plain_text_comes_out_of_a_batch_as_a_binary(ward: Place) -> None:
     cem, setup, chain = ward.patient("cem"), ward.organisation, ward.chain
     capsule = seal_summary(
@@ -112,7 +112,6 @@ async def test_a_summary_in_plain_text_comes_out_of_a_batch_as_a_binary(ward: Pl
     assert (entry["response"]["status"], b64decode(entry["resource"]["data"])) == ("200", b"penicillin")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("failing", "status"), [(None, 403), ("chart_names", 503), ("cosign_emergency", 503)])
 async def test_no_outage_opens_the_summary_of_a_patient_who_forbids_it(ward, monkeypatch, failing, status):
     ann, now_ms = ward.people["ann"], ward.chain.now_ms
@@ -125,7 +124,6 @@ async def test_no_outage_opens_the_summary_of_a_patient_who_forbids_it(ward, mon
     assert (len(ward.running.journal), ward.running.journal.shown) == (int(status == 403), 0)
 
 
-@pytest.mark.slow
 async def test_a_suspended_reader_opens_no_summary(ward):
     assert (await summary(ward)).status_code == 200
     await suspend(ward, "dr-weber")
@@ -134,7 +132,6 @@ async def test_a_suspended_reader_opens_no_summary(ward):
     assert ((await summary(ward)).status_code, len(shelf(ward).unanchored())) == (403, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_back", [False, True], ids=["new", "listed again"])
 async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_colleague(ward, monkeypatch, is_back):
     if is_back:
@@ -149,7 +146,6 @@ async def test_a_reader_whose_registration_waits_for_a_quorum_is_told_to_ask_a_c
     assert (read.status_code, "Ask a colleague" in read.text) == (503, True)
 
 
-@pytest.mark.slow
 async def test_the_copy_tells_whether_a_reader_is_one_whom_the_patient_has_named(ward, monkeypatch):
     """Only Ann has left a summary. A missing record gets the same answer as a hidden one."""
     paths = ("Patient/ann/$summary", "Patient/ben/$summary", "Observation?patient=ben", "Patient/ben", "Patient/nobody")

@@ -115,6 +115,7 @@ async def test_a_conditional_reference_leads_to_one_visible_record(place):
     assert (hidden.status_code, hidden.text) == (422, missing.text)
 
 
+@pytest.mark.smoke
 async def test_a_repeated_transaction_with_conditions_stores_nothing_twice(tmp_path):
     async with place_in(tmp_path, rules=3, parameters={"default_policy": "basic-normal"}) as place:
         visit = numbered("Encounter", "V1", subject=to("Patient?identifier=M1"))

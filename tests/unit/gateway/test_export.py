@@ -82,6 +82,7 @@ async def ordered(place: Place, *patients: str) -> httpx2.Response:
     return await place.http.post(f"{place.url}/Patient/$export", headers=place.token(), content=body)
 
 
+@pytest.mark.slow
 async def test_what_cannot_be_exported_is_refused_at_once(place: Place) -> None:
     """Parameters that would be passed over among it."""
     for path, status in {

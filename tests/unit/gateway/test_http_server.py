@@ -67,6 +67,7 @@ async def is_free(budget: MemoryBudget) -> None:
             await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_whoever_sends_too_much_hears_so() -> None:
     """Also a client that listens only once everything is sent."""
     budget = MemoryBudget(64 * MIB)
@@ -100,6 +101,7 @@ async def test_a_refusal_before_the_body_keeps_the_connection_or_says_that_it_cl
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Then what it was to have is free for others, who are told meanwhile that there is no room."""
     monkeypatch.setattr(connection, "STALL_S", 0.5)

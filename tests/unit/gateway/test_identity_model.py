@@ -213,7 +213,7 @@ async def run(hospital, seed, steps):
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(0, marks=pytest.mark.slow),
+        pytest.param(0, marks=pytest.mark.smoke),
         *(pytest.param(one, marks=pytest.mark.extended("privacy")) for one in range(1, 25)),
     ],
 )

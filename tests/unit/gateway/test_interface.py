@@ -4,6 +4,8 @@ import pytest
 
 from tests.unit.gateway.place import Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("path", "status"),
@@ -46,7 +48,6 @@ async def test_who_is_no_auditor_any_more_reads_no_logs(place: Place) -> None:
     assert (await place.get("AuditEvent?patient=ann", "audit")).status_code == 403
 
 
-@pytest.mark.slow
 async def test_the_ledgers_own_records_are_for_the_patient_and_for_auditors(place: Place) -> None:
     """Who asked, and which consents there are; a withdrawn one is inactive (F-06)."""
     place.patient("ann", observation("pulse"))

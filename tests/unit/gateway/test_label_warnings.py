@@ -3,6 +3,8 @@
 import json
 from base64 import b64encode
 
+import pytest
+
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
@@ -19,6 +21,7 @@ def result(*security, name="Potassium"):
     return {"resourceType": "Observation", "status": "final", **about}
 
 
+@pytest.mark.slow
 async def test_the_warning_is_in_the_header_the_outcome_and_the_entry_of_a_bundle(place):
     place.patient("ann")
     place.consent("ann")

@@ -12,8 +12,9 @@ from p2pledger.gateway.wiring import GatewaySetup, open_gateway
 from tests.unit.gateway.lease_steps import STEPS, stop_at
 from tests.unit.gateway.place import DEFAULT_LEASES, Place, observation, place_in
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.usefixtures("each_database")
 async def test_after_a_crash_at_any_step_the_log_proves_every_record_that_was_shown(tmp_path: Path) -> None:
     async with place_in(tmp_path, leases=DEFAULT_LEASES, rules=3) as place:

@@ -20,8 +20,9 @@ from tests.unit.cli.town import run, said
 from tests.unit.gateway.place import place_in
 from tests.unit.gateway.test_leases import SEARCH, admit_ann, closed
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_a_lease_is_one_access_everywhere_and_an_edited_list_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

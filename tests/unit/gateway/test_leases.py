@@ -122,6 +122,7 @@ async def test_clicks_under_a_lease_ask_only_for_the_nodes_changes_once_a_second
     assert (requests(place), waits_ms.count(0)) == (before, 2)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("is_suspension", [False, True])
 async def test_the_node_pushes_a_revocation_or_suspension_without_any_delay(place: Place, is_suspension: bool) -> None:
     card = place.consent("ann")

@@ -90,6 +90,7 @@ async def test_hidden_records_do_not_decide_whether_there_is_a_total(place):
     assert (await place.get("Patient/ann/$everything?_type=Patient,Observation")).json()["total"] == 6
 
 
+@pytest.mark.smoke
 async def test_a_page_costs_the_same_wherever_it_is(place, sent):
     admit(place, *map(result, range(90)), limit=20)
     answer, costs = await place.get(NEWEST.replace("=4", "=10")), []

@@ -16,8 +16,9 @@ from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.world import BERG
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_staff_is_enrolled_with_the_organisations_current_key(tmp_path: Path) -> None:
     """The genesis has its first one."""
     tmp_path.chmod(0o700)

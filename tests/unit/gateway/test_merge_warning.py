@@ -12,8 +12,9 @@ from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Grant, Join, Wait
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("is_newest_protocol", [True, False])
 def test_a_record_that_she_has_hidden_herself_causes_no_warning(is_newest_protocol):
     hidden = Record("Observation", "rec001x", "ann", day="2024-06-01")

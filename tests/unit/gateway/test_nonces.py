@@ -12,6 +12,8 @@ from p2pledger.wallet.consents import revoke_consent
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV
 
+pytestmark = pytest.mark.slow
+
 
 async def works_elsewhere(place: Place) -> None:
     ledger = place.running.ledger

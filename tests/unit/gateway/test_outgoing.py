@@ -74,6 +74,7 @@ def test_only_https_to_other_machines_is_proxied(tmp_path, url, is_proxied):
     assert load_outgoing(settings, tmp_path).route(url).is_proxied == is_proxied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["http", "https"])
 async def test_a_tunnel_carries_the_certificate_and_is_reused(network, scheme):
     port, proxy = await network.server(ssl.CERT_REQUIRED), await network.proxy(scheme)

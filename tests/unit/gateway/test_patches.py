@@ -169,6 +169,7 @@ def with_numbers(count):
     return {"resourceType": "Patient", "telecom": [{"use": "home", "value": str(one)} for one in range(count)]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["where(value = '{}')", "where(use = 'home' and value = '{}').use", "last()"])
 def test_ten_times_the_operations_on_ten_times_the_list_take_about_ten_times_the_steps(path):
     def steps(count):

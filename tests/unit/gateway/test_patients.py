@@ -6,6 +6,8 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 MRN = "urn:city:mrn"
 
 
@@ -17,7 +19,6 @@ def numbered(place: Place, name: str, number: str) -> None:
     PeopleTable(place.tables).enter({(MRN, number): person})
 
 
-@pytest.mark.slow
 async def test_a_patient_is_found_by_an_identifier(place: Place) -> None:
     """Who may see nothing of a patient cannot tell whether the number is anybody's."""
     for name, number in (("ann", "1"), ("ben", "2")):
@@ -47,7 +48,6 @@ async def test_the_identifier_table_finds_patients_that_upstream_cannot(place: P
     assert not any("identifier" in asked for asked in place.behind.asked)
 
 
-@pytest.mark.slow
 async def test_other_identifiers_of_a_patient_are_told_to_who_may_see_him(place: Place) -> None:
     """IHE's PIXm query. The address of the upstream server is nobody's business."""
     for name, number in (("ann", "1"), ("ben", "2")):

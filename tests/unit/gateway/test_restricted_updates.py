@@ -127,6 +127,7 @@ async def _check_two_steps(write: Ask, read: Ask) -> None:
     assert shown(await read("Observation?patient=ann")) == {"open", "unclear"}
 
 
+@pytest.mark.smoke
 async def test_in_two_steps_on_a_fhir_server(place: Place) -> None:
     place.patient("ann", *(one | FIRST for one in _ON_A_WARD))
     await grant(place, permit(deny(**_EXCLUSIONS["Encounter/old"])))

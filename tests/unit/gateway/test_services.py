@@ -51,6 +51,7 @@ async def test_a_program_asks_as_itself_and_only_for_what_its_settings_name(plac
         assert (await place.http.get(f"{place.url}/{path}", headers=headers)).status_code == status, path
 
 
+@pytest.mark.slow
 async def test_scopes_for_programs_are_nothing_to_people(place: Place) -> None:
     place.patient("ann", observation("pulse"))
     place.consent("ann")

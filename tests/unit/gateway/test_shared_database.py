@@ -21,6 +21,8 @@ from tests.unit.gateway.test_twins import until, with_located_records
 from tests.unit.gateway.twins import balanced, twin
 from tests.unit.gateway.two_hospitals import warnings
 
+pytestmark = pytest.mark.slow
+
 SECRETS = (
     b"dr-weber",
     b"patient=ann",
@@ -57,7 +59,6 @@ def revealed(paths, status_url):
     return [one for one in (*SECRETS, status_url.rpartition("/")[2].encode()) if one in data], data
 
 
-@pytest.mark.slow
 async def test_the_embedded_stores_hold_no_content(shared_hints, place):
     with_located_records(place)
     status_url = await use_everything(place)

@@ -28,6 +28,8 @@ from p2pledger.store.settings import Location
 from p2pledger.store.store import Store
 from tests.unit.gateway.place import Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 
 class Subscriber:
     """A program that is told, where the settings allow it."""

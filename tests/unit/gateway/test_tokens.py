@@ -142,6 +142,7 @@ def test_an_empty_filter_does_not_widen_a_scope() -> None:
     assert not Scopes.parse("user/Observation.rs?category=").show(observation("pulse"))
 
 
+@pytest.mark.slow
 async def test_the_reason_of_a_401_is_logged_and_not_sent(place: Place) -> None:
     place.patient("ann")
     ours, theirs = (

@@ -9,10 +9,11 @@ from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID
 
+pytestmark = pytest.mark.slow
+
 BTG = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
 
 
-@pytest.mark.slow
 async def test_broken_glass_opens_the_vault(tmp_path: Path) -> None:
     """Sensitive records, too; the hospital keeps the reason for the patient and whoever reviews it."""
     async with vault_place(tmp_path) as place:

@@ -36,11 +36,12 @@ from tests.unit.gateway.stores import stores_in
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import BERG, PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 SYSTEM = "urn:berg:patients"
 DOCTOR = Bearer("https://login", "dr-weber", Scopes.parse("user/*.rs"), None, False, None, 2.0**40)
 
 
-@pytest.mark.slow
 async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> None:
     """Anybody computes the commitment from the line, and finds it in the leaf."""
     tmp_path.chmod(0o700)
@@ -81,7 +82,6 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         assert commit(bytes.fromhex(proof["salt"]), proof["mediaType"], data) == held.leaf.commitment
 
 
-@pytest.mark.slow
 async def test_a_vault_exports_what_is_new_and_hands_it_out_only_while_it_is_allowed(tmp_path: Path) -> None:
     async with vault_place(tmp_path) as place:
         chain = place.hospital.ward.chain

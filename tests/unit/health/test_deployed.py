@@ -249,6 +249,7 @@ def test_an_overfull_batch_runs_only_up_to_the_blocks_budget(chain):
     assert codes(effects) == [*[Code.OK] * fitting, Code.E_BUSY, Code.E_BUSY, Code.OK]
 
 
+@pytest.mark.slow
 def test_generated_programs_end_on_the_chain_as_they_do_in_cpython(chain):
     """This also puts the whole language into the recorded chains of tests/rules."""
     sources = [contract_programs.generate(contract_programs.seed(number)) for number in range(40)]

@@ -12,6 +12,7 @@ CHAIN = ChainId(bytes(range(32)))
 TEXT = str(Did(CHAIN, bytes(range(16))))
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=32, max_size=32), st.binary(min_size=16, max_size=16), st.integers(1, 10**9))
 def test_there_and_back(chain: bytes, identifier: bytes, number: int) -> None:
     did = Did(ChainId(chain), identifier)

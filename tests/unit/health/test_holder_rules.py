@@ -76,6 +76,7 @@ def four():
 # Changing validators
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [removal("Wald"), new_key("Wald")], ids=["leave", "new machine"])
 def test_a_validator_leaves_only_when_enough_others_have_proven_a_share(four, change):
     """G6: three validators that received a share stay, but one of them has lost it."""
@@ -172,6 +173,7 @@ def test_nodes_report_nothing_while_all_is_as_the_chain_assumes(four):
 # A new consensus key
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 4])
 def test_a_node_deals_its_share_under_its_new_consensus_key(size):
     """G7: its share is needed, because every share is with three members, and Tal has lost its own with four."""
@@ -185,6 +187,7 @@ def test_a_node_deals_its_share_under_its_new_consensus_key(size):
     members.assert_all_hold(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", [3, 4])
 def test_a_node_acts_for_its_former_key_until_the_new_one_is_adopted(rules):
     members = Consortium(rules=rules)
@@ -269,6 +272,7 @@ def test_version_3_has_no_reports():
 # A lost share
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", [3, 4])
 def test_a_node_without_a_share_asks_for_a_refresh_once_all_are_there(rules):
     """G8: a validator that is down would lose its share in turn."""

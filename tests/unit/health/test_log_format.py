@@ -63,6 +63,7 @@ def packed_and_read(lines: list[bytes], first: int = 1) -> Sequence[bytes]:
     return LineStore(LOGS, writer.changes).packed(ACCESSES, first)
 
 
+@pytest.mark.slow
 @settings(max_examples=50)
 @given(st.lists(LINES, min_size=1, max_size=6), st.sampled_from([1, 65]))
 def test_any_lines_come_back_unchanged(lines: list[LogLine], first: int) -> None:

@@ -47,6 +47,7 @@ def write_certificate(file, days):
     file.write_bytes(made.sign(key, hashes.SHA256()).public_bytes(pem) + private)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["adt", "gateway"])
 async def test_a_renewed_certificate_is_served_and_a_broken_one_is_not(tmp_path, nursery, kind):
     pem, listen, app = tmp_path / "tls.pem", f"127.0.0.1:{reserve_any()}", PlainTextResponse("CapabilityStatement")

@@ -234,6 +234,7 @@ async def test_a_copy_that_may_have_slept_through_a_block_needs_a_confirmation(m
     assert member.copy.view() is None
 
 
+@pytest.mark.slow
 @at_a_member
 async def test_a_copy_is_not_used_once_a_node_without_the_feed_has_got_further(member):
     await member.start()

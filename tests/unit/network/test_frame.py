@@ -10,6 +10,7 @@ from p2pledger.primitives.errors import InvalidInput
 LIMIT = 1000
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=50), max_size=20), st.lists(st.integers(1, 60)))
 def test_what_was_framed_comes_out_however_the_stream_is_cut(bodies: list[bytes], cuts: list[int]) -> None:
     """Decoding any cutting of a stream gives the bodies that were framed, in order."""

@@ -28,6 +28,8 @@ from tests.unit.node.counter import server_of
 from tests.unit.node.lone import HOSPITAL, START_MS, Lone, lone_node
 from tests.unit.node.test_server import persona, registration
 
+pytestmark = pytest.mark.slow
+
 DOCTOR, PATIENT, AUDITOR, NEIGHBOUR, STRANGER = range(1, 6)
 ERASURE = b"e" * 16
 HEARTBEAT_MS = 60_000

@@ -157,6 +157,7 @@ def test_parameters_that_are_not_given_keep_their_default():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 4, 5, 7, 50])
 def test_consortia_of_every_size_are_made(tmp_path, n):
     """One to fifty members; each home loads."""

@@ -31,6 +31,8 @@ from p2pledger.storage.files import create_private
 from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.lone import START_MS, home_of_one, lone_node
 
+pytestmark = pytest.mark.slow
+
 BEGINS_MS = START_MS + 2 * limits.PUBLICITY_MS
 
 
@@ -109,7 +111,6 @@ def test_a_member_whose_account_key_was_replaced_goes_on_with_the_present_one(lo
         new_chain.prepare(lost.home, [lost.paper], [card], "Alone again", BEGINS_MS)
 
 
-@pytest.mark.slow
 def test_the_state_store_of_the_new_chain_can_be_made_anew(lost: Lost) -> None:
     """By execution from what was inherited, and by a snapshot, as on any chain."""
     new_chain.install(lost.home.layout.root, lost.signed(), lost.file, BEGINS_MS)

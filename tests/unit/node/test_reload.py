@@ -15,6 +15,8 @@ from p2pledger.node.node import MemberNode, opened
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import AccountKey
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[MemberNode]:

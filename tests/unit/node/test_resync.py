@@ -33,6 +33,8 @@ from p2pledger.storage.state_store import LmdbStateStore
 from tests.unit.cli.town import run
 from tests.unit.node.lone import home_of_one, lone_node
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def home(tmp_path: Path) -> Home:
@@ -121,7 +123,6 @@ def test_forgetting_the_mark_alone_only_halts_it_again(home: Home) -> None:
     assert halted(home) == first
 
 
-@pytest.mark.slow
 def test_resync_rebuilds_the_state_and_the_node_takes_part_again(home: Home) -> None:
     """P22: every block was under a certificate; the damage is gone; what the key has signed is not forgotten."""
     cast = votes(home)
@@ -160,7 +161,6 @@ def test_a_start_from_a_damaged_store_says_what_to_do(home: Home) -> None:
         (store / "data.mdb").write_bytes(whole)
 
 
-@pytest.mark.slow
 def test_a_state_store_that_is_damaged_or_gone_is_rebuilt_without_a_halt(home: Home) -> None:
     """Nothing has to have gone wrong first."""
     damage(home)
@@ -184,7 +184,6 @@ class Wrong(four.FourthApplication):
 WRONG = {4: Wrong(four.CONTRACTS)}
 
 
-@pytest.mark.slow
 def test_a_truly_divergent_node_stays_halted(home: Home) -> None:
     """The first height that differs and both roots are named; the old state stays; the mark now says it too."""
     damage(home)
@@ -213,7 +212,6 @@ def test_a_node_that_was_never_halted_is_halted_when_it_disagrees(home: Home) ->
     run("start", "--home", home.layout.root, expect=78)
 
 
-@pytest.mark.slow
 def test_the_header_above_the_ledger_is_compared_too(home: Home) -> None:
     """P22: the disputed header was never appended; an execution that stops below it would agree with itself only."""
     with lone_node(home, 100_000) as node:
@@ -246,7 +244,6 @@ def test_a_halt_over_liars_is_not_lifted(home: Home) -> None:
         pass
 
 
-@pytest.mark.slow
 def test_a_halt_without_proof_is_lifted(home: Home) -> None:
     """P22: release 0.1.0 took a missing certificate for a fork; `start` names the command that helps."""
     with lone_node(home) as node:
@@ -292,7 +289,6 @@ def typed(home: Home, *arguments: str, expect: int = 0) -> Any:
     return run("resync", "--home", home.layout.root, *arguments, expect=expect)
 
 
-@pytest.mark.slow
 def test_the_command_explains_asks_and_shows_what_it_did(home: Home) -> None:
     """Nobody at the terminal and no --yes: nothing happens. Data on stdout, words on stderr."""
     damage(home)
@@ -308,7 +304,6 @@ def test_the_command_explains_asks_and_shows_what_it_did(home: Home) -> None:
     assert json.loads(typed(home, "--yes", "--output", "json").stdout)["halt"] == "none"
 
 
-@pytest.mark.slow
 def test_the_command_says_what_to_do_where_the_chain_disagrees(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     """Status 1, the height, and both roots."""
     monkeypatch.setattr("p2pledger.rules.KNOWN", WRONG)

@@ -13,6 +13,8 @@ from p2pledger.primitives.errors import Code
 from tests.simulation import urgent_stories as stories
 from tests.unit.node.counter import Asked, Counterpart, server_of, session
 
+pytestmark = pytest.mark.slow
+
 
 class Port:
     """The client port of a validator whose chain has stalled."""

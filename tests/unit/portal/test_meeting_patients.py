@@ -30,12 +30,13 @@ from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.gateway.place import ids, observation
 from tests.unit.portal.test_staff_server import consoles_in
 
+pytestmark = pytest.mark.slow
+
 
 async def call(browser: httpx2.AsyncClient, device: PersonKeys, path: str, **body: object) -> httpx2.Response:
     return await browser.post(f"/staff/{path}", json={"account": device.account.hex(), **body})
 
 
-@pytest.mark.slow
 async def test_a_clerk_compares_and_merges_possible_duplicates(tmp_path: Path) -> None:
     async with consoles_in(tmp_path, rules=3) as consoles:
         desk, doctor = await consoles.approved("clerk"), await consoles.approved("dr-weber")

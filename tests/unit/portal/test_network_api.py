@@ -23,6 +23,8 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from tests.unit.client.test_expiry import certificate_file
 from tests.unit.gateway.place import Place, place_in
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Api:

@@ -45,6 +45,8 @@ from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.unit.gateway.place import Place, place_in
 
+pytestmark = pytest.mark.slow
+
 BASE = "https://staff.example.org"
 PEOPLE = {name: name.title() for name in ("dr-weber", "audit", "clerk", "root", "cook", "gateway")}
 
@@ -196,7 +198,6 @@ async def test_no_operator_approves_their_own_device(tmp_path: Path) -> None:
         assert await consoles.decide("approve", "clerk", device, by="clerk") == 403
 
 
-@pytest.mark.slow
 async def test_devices_follow_the_staff_list(tmp_path: Path) -> None:
     """Leaving and another role end them; a failed export does not."""
     async with consoles_in(tmp_path) as consoles:

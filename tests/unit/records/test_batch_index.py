@@ -66,6 +66,7 @@ def test_a_lookup_does_the_same_in_a_vault_of_any_size(storage: Storage, service
         assert storage.counts == {"rows get": 2, MANIFESTS: 1} | ({} if storage.bucket is None else {"bucket get": 3})
 
 
+@pytest.mark.slow
 def test_services_on_several_machines_see_each_others_batches_at_once(each_database, storage, service) -> None:
     services, batches = (service, storage.open()), set()
     for number in range(5):

@@ -133,6 +133,7 @@ def chart() -> Chart:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TYPES)
 def test_a_consent_reaches_exactly_what_it_names(chart: Chart, kind: str) -> None:
     """By record, author, encounter, date and label: what permits opens it alone, what denies all but it. I-6."""
@@ -181,6 +182,7 @@ def test_under_rules_2_a_permission_for_one_reason_opens_what_has_no_other() -> 
     assert opened(permit(**labels("N", "R"))) == opened(permit()) == {*marks}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TYPES)
 def test_a_class_is_a_type_or_refused(chart: Chart, kind: str) -> None:
     """A type that shares its class with others cannot be told apart on the chain."""
@@ -293,6 +295,7 @@ LONG = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_later", [False, True])
 def test_an_excluded_time_reaches_what_began_before_it_and_lasted_into_it(is_later: bool) -> None:
     """F-05: on the chain a record has one month. That holds for records that come after the consent as well."""
@@ -478,6 +481,7 @@ def test_an_id_that_is_drawn_means_the_same_everywhere() -> None:
     assert chart.opens(permit(**data("authoredby", her)), "Observation/this")
 
 
+@pytest.mark.slow
 def test_a_record_that_comes_every_night_is_excluded_with_all_copies() -> None:
     """F-05: one exception on the chain holds 64 records."""
     chart = Chart(*([observation("this", status=str(night))] for night in range(70)))

@@ -17,6 +17,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.custodian.test_reingest import HIV, House, batches, weight
 from tests.unit.health.world import BERG, PATIENT
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def house(tmp_path: Path) -> House:

@@ -38,6 +38,8 @@ from tests.unit.health.one_time import secret_of as deposit_secret_of
 from tests.unit.health.world import BERG, DOCTOR, PID
 from tests.unit.records.test_vault_service import House
 
+pytestmark = pytest.mark.slow
+
 PATIENT_CLIENT = ClientTimeouts(silence_s=60.0, busy_first_s=0.01, busy_most_s=0.05)
 DepositTwist = Callable[["Depositary", DepositReply], Awaitable[DepositReply]]
 """What a validator makes of its honest answer to a deposit, before it acknowledges."""
@@ -165,7 +167,6 @@ async def behind(holder: Depositary, reply: DepositReply) -> DepositReply:
     raise Rejected(Code.E_NOT_FOUND, "no such batch here")
 
 
-@pytest.mark.slow
 async def test_a_chart_is_deposited_and_read(ward: OneTimeWard) -> None:
     found = ward.depositaries()
     async with ward.reader(nodes(found), PATIENT_CLIENT, BERG) as ledger:
@@ -209,7 +210,6 @@ async def test_before_the_deposit_no_reader_gets_anything(ward: OneTimeWard) -> 
             await read_records(ledger, ward.own, ticket)
 
 
-@pytest.mark.slow
 async def test_a_vault_service_hands_out_what_is_deposited(ward: OneTimeWard, tmp_path: Path) -> None:
     """Its own node judges as the validators do: sealed bytes, too, wait for the acknowledgements."""
     allergies = ward.chart.of_classes("allergy")
@@ -225,7 +225,6 @@ async def test_a_vault_service_hands_out_what_is_deposited(ward: OneTimeWard, tm
     assert [record.ref for record in read.records] == list(allergies.refs)
 
 
-@pytest.mark.slow
 async def test_a_lying_holder_is_named_and_the_others_are_enough(ward: OneTimeWard) -> None:
     async with ward.reader(nodes(ward.depositaries()), PATIENT_CLIENT, BERG) as ledger:
         demand_enough(await ward.deposited(ledger))
@@ -253,7 +252,6 @@ async def test_one_who_is_away_is_named_and_not_needed(ward: OneTimeWard) -> Non
     ]
 
 
-@pytest.mark.slow
 async def test_with_two_away_it_is_not_enough_and_goes_on_later(ward: OneTimeWard) -> None:
     found = ward.depositaries()
     found["Tal"].deposits = found["Wald"].deposits = behind
@@ -269,7 +267,6 @@ async def test_with_two_away_it_is_not_enough_and_goes_on_later(ward: OneTimeWar
         demand_enough(await ward.deposited(ledger))
 
 
-@pytest.mark.slow
 async def test_who_accepts_and_never_acknowledges_is_named(ward: OneTimeWard) -> None:
     found = ward.depositaries()
     found["See"].acknowledges = False
@@ -319,7 +316,6 @@ async def test_boxes_that_do_not_open_are_told_to_the_writer(tmp_path: Path) -> 
     ]
 
 
-@pytest.mark.slow
 async def test_boxes_of_more_than_f_that_do_not_open(tmp_path: Path) -> None:
     ward = WorseDealt(tmp_path, Chain())
     ward.consent(ward.chart.of_classes("allergy"))
@@ -334,7 +330,6 @@ async def test_boxes_of_more_than_f_that_do_not_open(tmp_path: Path) -> None:
             await read_records(ledger, ward.own, ticket)
 
 
-@pytest.mark.slow
 async def test_a_batch_for_the_joint_key_has_nothing_to_deposit(tmp_path: Path) -> None:
     ward = Ward(tmp_path)
     async with ward.reader(ward.holders(), PATIENT_CLIENT, BERG) as ledger:
@@ -342,7 +337,6 @@ async def test_a_batch_for_the_joint_key_has_nothing_to_deposit(tmp_path: Path) 
             await deposit(ledger, ward.vault, ward.prepared.operation.batch_id)
 
 
-@pytest.mark.slow
 async def test_nothing_is_sealed_before_enough_have_announced(tmp_path: Path) -> None:
     """And what is proven says how many."""
     chain = Chain()

@@ -18,6 +18,8 @@ from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.guarded import AUNT, BROTHER, Guarded
 from tests.unit.health.world import BERG, DAY_MS, DOCTOR, PATIENT, PID, TAL, World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def ward(tmp_path_factory: pytest.TempPathFactory) -> Ward:

@@ -21,10 +21,11 @@ from tests.unit.execution.ledger import GENESIS_MS
 from tests.unit.scim.provider import BASE, GROUP, USER
 from tests.unit.store.probes import unreachable
 
+pytestmark = pytest.mark.slow
+
 PATCH = "urn:ietf:params:scim:api:messages:2.0:PatchOp"
 
 
-@pytest.mark.slow
 async def test_a_request_needs_the_token_and_a_body_within_the_limit(
     tables: Tables, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -41,7 +42,6 @@ async def test_a_request_needs_the_token_and_a_body_within_the_limit(
         assert (await http.get(made.headers["location"])).json()["userName"] == "anna"
 
 
-@pytest.mark.slow
 async def test_changes_to_one_group_at_two_servers_are_all_kept(each_database: str, tables: Tables) -> None:
     headers, statuses = {"Authorization": f"Bearer {issue_token(tables)}"}, []
     transports = [httpx2.ASGITransport(server.scim_app(tables, BASE)) for _ in range(2)]
@@ -69,7 +69,6 @@ def home(tmp_path: Path) -> Path:
     )[0].home
 
 
-@pytest.mark.slow
 def test_the_server_does_not_start_without_a_token_or_with_an_open_port_without_tls(home: Path) -> None:
     assert "provisioning token" in said(run("provisioning", "serve", "--home", home, expect=78))
     run("provisioning", "token", "--home", home)

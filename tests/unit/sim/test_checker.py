@@ -795,6 +795,7 @@ def test_the_memory_formula() -> None:
 # Independence
 
 
+@pytest.mark.slow
 def test_the_observer_imports_nothing_of_the_node() -> None:
     """Standard library, msgpack, nacl and itself: a fault of the node's code cannot be its own, too."""
     allowed = sys.stdlib_module_names | {"msgpack", "nacl"}

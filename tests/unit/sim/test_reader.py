@@ -127,6 +127,7 @@ def test_merkle_roots(entries: list[bytes]) -> None:
     assert encoding.merkle_root([encoding.leaf(entry) for entry in entries]) == merkle.root(entries)
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.binary(min_size=1, max_size=20).filter(SHAPE_KEY.__ne__), st.binary(max_size=20), max_size=60)
 )

@@ -196,6 +196,7 @@ def test_only_what_changes_is_written() -> None:
     assert update(tree.records.get, {b"7": b"1", b"absent": None}) == (tree.root, {})
 
 
+@pytest.mark.slow
 @both_ways
 @settings(deadline=None, max_examples=30)
 @given(changes=st.lists(CHANGES, max_size=4), at=st.integers(0, 3))
@@ -213,6 +214,7 @@ def test_nodes_that_go_along_agree_with_nodes_that_are_read_again(
         tree.change(change)
 
 
+@pytest.mark.slow
 @both_ways
 @settings(deadline=None, max_examples=30)
 @given(state=STATES, changes=st.lists(CHANGES, max_size=4))

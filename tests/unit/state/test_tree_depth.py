@@ -23,6 +23,7 @@ def at_depth(depth: int) -> dict[bytes, bytes]:
     return FULL | {SHAPE_KEY: TreeShape(depth, depth).to_bytes()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depths", [(7, 8, 9), (8, 9), (9,)], ids=str)
 def test_all_implementations_agree_at_every_step(depths: tuple[int, ...]) -> None:
     """Keys change meanwhile, and the nodes are sometimes loaded afresh, as after a restart."""

@@ -44,6 +44,7 @@ def on_disk(store: LmdbStateStore) -> list[object]:
         return [store._waiting.size, *(list(txn.cursor(db=one)) for one in store._environment.tables.values())]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_both_write_the_same_tables_and_log_and_open_each_others(tmp_path: Path, monkeypatch, seed: int) -> None:
     chance, flushes, names = Random(seed), history(seed), list(BUFFERS)
@@ -66,6 +67,7 @@ def test_both_write_the_same_tables_and_log_and_open_each_others(tmp_path: Path,
             store.close()  # Without settling, as in a crash.
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("each_buffer")
 def test_a_snapshot_is_whole_while_another_thread_flushes(tmp_path: Path) -> None:
     steps = list(islice(history(5), 40))

@@ -32,6 +32,7 @@ def changed(chance, record):
     return record[:at] + chance.randbytes(coming * CELL) + record[at + going * CELL :]
 
 
+@pytest.mark.slow
 @given(ROWS, ROWS, ROWS)
 def test_patches_make_the_new_row_of_the_old_alone_and_joined(first, second, third):
     one, other = patch_between(first, second), patch_between(second, third)
@@ -64,6 +65,7 @@ def test_the_log_has_a_new_pair_and_not_its_bucket(tmp_path: Path):
     assert 2 * CELL < sum(map(len, table(tmp_path, LOG).values())) / len(KEYS) < 3 * CELL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.usefixtures("each_buffer")
 def test_every_snapshot_has_the_records_of_its_height(tmp_path: Path, monkeypatch, seed):

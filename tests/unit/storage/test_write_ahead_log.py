@@ -49,6 +49,7 @@ def running(path):
     return store
 
 
+@pytest.mark.slow
 def test_a_power_cut_may_keep_any_sectors_of_the_last_write(images):
     before, after = images
     for kept in product((False, True), repeat=PAGE // SECTOR):
@@ -57,12 +58,14 @@ def test_a_power_cut_may_keep_any_sectors_of_the_last_write(images):
         assert found == ([FIRST, LAST] if all(kept[:5]) else [FIRST])
 
 
+@pytest.mark.slow
 def test_a_write_may_end_within_a_sector(images):
     before, after = images
     for end in range(PAGE, 2 * PAGE, 13):
         assert entries(after[:end] + before[end:]) == ([FIRST, LAST] if end >= PAGE + 5 * SECTOR else [FIRST])
 
 
+@pytest.mark.slow
 def test_damage_is_never_taken_for_a_torn_write(images):
     _, after = images
     for at in [*range(SECTOR), *range(PAGE, PAGE + 5 * SECTOR, 7)]:

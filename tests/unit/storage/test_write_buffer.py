@@ -79,6 +79,7 @@ def test_many_leave_a_part_at_a_time() -> None:
     assert waiting.newest.range(b"", b"") == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("each_buffer")
 def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first part makes the flush durable, and a snapshot of before shows none of it."""

@@ -113,6 +113,7 @@ def test_a_counter_starts_again_when_it_has_expired(store, clock):
         assert rows.counter("attempts", b"ann") == 0
 
 
+@pytest.mark.slow
 def test_no_update_is_lost_between_threads_and_processes(store):
     def add(_):
         with store.transaction() as rows:

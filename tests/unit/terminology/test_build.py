@@ -101,6 +101,7 @@ def test_a_built_table_is_parsed_once_and_freed_when_it_is_replaced(tmp_path, sn
     assert first() is None
 
 
+@pytest.mark.slow
 def test_a_partial_or_damaged_release_is_refused_and_the_earlier_table_stays(tmp_path, snomed):
     ZipFile(snomed[0]).extractall(folder := tmp_path / "unpacked")
     before, _ = build(tmp_path, folder)

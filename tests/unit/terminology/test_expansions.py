@@ -52,6 +52,7 @@ def derived(expansions):
     return [*derive_from_server(Server("", lambda *_: None), Roots.shipped(), warnings.append)], warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expansions", "reason"),
     [

@@ -64,6 +64,7 @@ def stolen(moved: Label) -> bytes:
     return capsule.open_capsule(foreign, LABEL, secret)
 
 
+@pytest.mark.slow
 @pytest.mark.attack("T60")
 @pytest.mark.parametrize("where", MOVES)
 def test_a_capsule_is_moved_to_another_label(where: str, without: Without) -> None:

@@ -36,6 +36,7 @@ def consistent(done: Table) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_honest_seats_make_a_key_that_any_t_of_them_hold(n: int) -> None:
     done = finished(n)
@@ -46,6 +47,7 @@ def test_honest_seats_make_a_key_that_any_t_of_them_hold(n: int) -> None:
     assert consistent(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_f_silent_seats_are_waited_for_once_a_phase_and_then_done_without(n: int) -> None:
     silent = frozenset(seats(n)[: faults(n)])
@@ -62,6 +64,7 @@ def test_without_t_seats_there_is_no_key(n: int) -> None:
     assert done.ceremony.phase == Phase.FAILED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_a_dealer_that_cheats_one_and_does_not_answer_is_excluded(n: int) -> None:
     """I-3."""
@@ -73,6 +76,7 @@ def test_a_dealer_that_cheats_one_and_does_not_answer_is_excluded(n: int) -> Non
     assert consistent(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_a_dealer_that_answers_stays_and_its_victim_takes_what_was_shown(n: int) -> None:
     cheat, victim = seats(n)[0], n
@@ -82,6 +86,7 @@ def test_a_dealer_that_answers_stays_and_its_victim_takes_what_was_shown(n: int)
     assert consistent(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_slander_by_f_seats_excludes_nobody(n: int) -> None:
     everybody = tuple(range(1, n + 1))
@@ -240,6 +245,7 @@ def test_a_key_that_too_few_confirm_in_time_fails() -> None:
 # Order, replay, crashes
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.permutations(range(4)), st.permutations(range(4)), st.permutations(range(4)))
 def test_the_order_within_a_phase_changes_nothing(joins: list[int], deals: list[int], reports: list[int]) -> None:

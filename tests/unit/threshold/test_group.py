@@ -27,6 +27,7 @@ def test_only_canonical_points_of_the_group_enter(data: bytes) -> None:
         as_point(data)
 
 
+@pytest.mark.slow
 @given(scalars)
 def test_a_point_with_a_component_of_small_order_does_not_enter(scalar: group.Scalar) -> None:
     """Which the group order would not send to the identity: a holder's answer would show its share modulo 8."""
@@ -73,6 +74,7 @@ def test_scalars_of_other_lengths_do_not_enter() -> None:
         scalar_from(bytes(64))
 
 
+@pytest.mark.slow
 @given(scalars, scalars)
 def test_arithmetic_is_that_of_integers_modulo_the_order(a: group.Scalar, b: group.Scalar) -> None:
     x, y = int.from_bytes(a, "little"), int.from_bytes(b, "little")

@@ -71,6 +71,7 @@ def test_a_share_of_the_last_epoch_is_a_wrong_share(n: int) -> None:
     assert caught.value.wrong == tuple(range(1, n + 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [(4, 5), (5, 4), (4, 7), (7, 4)])
 def test_the_set_of_holders_can_grow_and_shrink(old: int, new: int) -> None:
     """t of the old and t' of the new are needed, and no overlap of the two."""

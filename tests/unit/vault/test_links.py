@@ -61,6 +61,7 @@ async def ask(links: VaultConnectionPool, address: VaultAddress, reader: Signing
     assert (await links.ask(address, ANY, ObjectReply, reader)).data == reader.public
 
 
+@pytest.mark.slow
 async def test_many_readers_share_open_connections() -> None:
     """One handshake serves one reader after the other; at once there are a dozen, and nobody is turned away."""
     vault = Vault()

@@ -15,6 +15,8 @@ from tests.attack import Without
 from tests.network.stage import CHAIN, member
 from tests.unit.vault.stage import NAMES, Holder, break_disk, organisation, replicas
 
+pytestmark = pytest.mark.slow
+
 CONTENTS = [b"sealed record %d" % number for number in range(20)]
 BATCH = b"b" * 16
 MANIFEST = BATCH + b": the manifest"
@@ -65,7 +67,6 @@ async def test_a_record_counts_as_kept_with_the_promised_copies(own: DirectorySt
         await replicas(own, tal, see).keep(EVERYTHING)
 
 
-@pytest.mark.slow
 async def test_a_lost_store_is_read_from_the_others_and_restored(
     own: DirectoryStore, tal: Holder, see: Holder, tmp_path: Path
 ) -> None:
@@ -150,7 +151,6 @@ async def test_an_audit_finds_who_has_lost_or_changed_what(own: DirectoryStore, 
         assert at_see.asked == 5 and "vault of See" in at_see.failure and not at_see.is_good
 
 
-@pytest.mark.slow
 async def test_a_repair_mends_every_copy(own: DirectoryStore, tal: Holder, see: Holder) -> None:
     """F-09: what one lost another still has, our own store among them; a second repair finds nothing to do."""
     async with tal.up(), see.up():

@@ -109,6 +109,7 @@ async def test_a_dripped_question_does_not_hold_a_seat(tmp_path: Path) -> None:
         assert tal.service.counters.silent == 1
 
 
+@pytest.mark.slow
 async def test_who_does_not_read_is_left(tmp_path: Path) -> None:
     """A big answer that is not taken ends the session, holds nobody up, and does not stay in memory."""
     tal = Holder("Tal", tmp_path, replace(SETTINGS, unread_s=0.2, line_bytes_per_s=2**30))
@@ -127,6 +128,7 @@ async def test_who_does_not_read_is_left(tmp_path: Path) -> None:
         assert tal.service.readers.size == 0
 
 
+@pytest.mark.slow
 async def test_answers_that_nobody_takes_are_bounded_in_all(tmp_path: Path) -> None:
     """Whoever has taken nothing for the longest time goes, at once and not after its minute."""
     # Two answers exceed this even when the kernel's send buffer has taken 4 MiB of the first.

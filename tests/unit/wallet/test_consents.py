@@ -281,6 +281,7 @@ def test_only_an_access_has_a_decision(ward):
             decision_of(other)
 
 
+@pytest.mark.slow
 def test_compartments_are_found_by_class():
     """Sensitive ones too; a class that is not there is named."""
     custodian = Custodian.of_box_seed(id16("Berg"), hash32("box"))

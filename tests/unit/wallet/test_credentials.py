@@ -112,6 +112,7 @@ def _decoded(part: str) -> bytes:
     return base64.urlsafe_b64decode(part + "=" * (-len(part) % 4))
 
 
+@pytest.mark.slow
 async def test_it_ends_with_its_entry_on_the_chain(office: Office) -> None:
     """Before and after its period to the millisecond, and from the block that takes it back."""
     assert await office.refusal(now_ms=office.start - 1) == Code.E_NOT_YET

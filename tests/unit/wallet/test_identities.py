@@ -18,6 +18,8 @@ from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.world import BERG, PATIENT, PID, SEE, TAL
 
+pytestmark = pytest.mark.slow
+
 HOUSES = [id16("Berg"), id16("Tal")]
 
 

@@ -114,6 +114,7 @@ def test_a_key_file_is_never_written_over(tmp_path: Path) -> None:
         create_key(path.with_name("new.key"), SECRET, None)
 
 
+@pytest.mark.slow
 def test_a_wallet_is_the_same_person_every_time(tmp_path: Path) -> None:
     path = tmp_path / "wallet" / "wallet.key"
     made = Wallet.create(path, "passphrase", "interactive").at(id16("Berg"))

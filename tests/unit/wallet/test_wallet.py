@@ -30,6 +30,7 @@ def reopened(file: WalletFile) -> Wallet:
     return open_wallet(file.path, lambda _: "open sesame").wallet
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("passphrase", [None, "open sesame"])
 def test_everything_in_a_wallet_comes_back_from_its_file(path: Path, passphrase: str | None) -> None:
     """Sealed and plain; nothing in the text of a sealed one is a secret."""
@@ -103,6 +104,7 @@ def test_a_crash_while_writing_leaves_the_old_file_whole(path: Path, monkeypatch
     assert reopened(file) == kept
 
 
+@pytest.mark.slow
 def test_damage_and_a_wrong_passphrase_are_told_apart(path: Path) -> None:
     """By the checksum; a change on purpose, checksum and all, still does not open."""
     create_wallet(path, Wallet(SECRET), "open sesame", "interactive")
@@ -163,6 +165,7 @@ def test_a_passphrase_is_the_same_on_every_keyboard(path: Path, sealed: str, typ
         open_wallet(path, lambda _: typed.lower())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("typed", [COMPOSED, DECOMPOSED, "Schlu\u0308ssel 17"])
 def test_a_wallet_sealed_with_what_was_typed_opens(path: Path, typed: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """As release 0.1.0 sealed it."""
