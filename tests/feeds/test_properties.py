@@ -15,10 +15,11 @@ from tests.unit.gateway.test_overlay_write import FIRST, send
 from tests.unit.gateway.vaults import SYSTEM, vault_place
 from tests.unit.health.world import PID
 
+pytestmark = pytest.mark.slow
+
 _LONG_RUN = [pytest.param(seed, 4, marks=pytest.mark.extended("privacy")) for seed in range(1, 11)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "beds"), [(0, 2), *_LONG_RUN])
 async def test_a_confirmed_write_reads_back_as_sent_and_a_repeat_changes_nothing(tmp_path, seed, beds):
     """Each message comes from an undeclared program, which may be refused, and then from a source, which may not."""
@@ -57,7 +58,6 @@ async def test_a_confirmed_write_reads_back_as_sent_and_a_repeat_changes_nothing
         assert outcomes == {(True, True), (False, True), (False, False)}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(one, marks=pytest.mark.extended("privacy")) for one in range(1, 11))]
 )

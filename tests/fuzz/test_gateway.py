@@ -12,6 +12,8 @@ from tests import consents
 from tests.fuzz.changes import changed
 from tests.unit.gateway.place import Place, observation, place_in
 
+pytestmark = pytest.mark.slow
+
 RUNS = 300
 ASKED = [
     b"GET /r4/Observation?patient=ann&_count=1&_sort=-date",
@@ -28,7 +30,6 @@ ASKED = [
 SAID = [b"patient=ann&code=8867-4", consents.document("treatment"), b'{"resourceType":"Observation","id":"pulse"}', b""]
 
 
-@pytest.mark.slow
 async def test_no_request_is_answered_by_a_defect(tmp_path: Path) -> None:
     """400 of ours means that the request is wrong, 503 that something behind is away; 500 would be the gateway's."""
     random = Random("gateway 1")

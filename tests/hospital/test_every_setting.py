@@ -20,6 +20,8 @@ from p2pledger.node.config import read_toml
 from p2pledger.node.settings_editor import toml_text
 from tests.hospital.knobs import Setting, Values, all_knobs
 
+pytestmark = pytest.mark.slow
+
 OBJECTS, BLOCKS, ALLOWS = NUMBERS = "1", "2", "3"
 CHARTS = {number: charts.plain(number, born=f"198{number}-01-01") for number in NUMBERS}
 PROCESSES = {"start": "node", "vault serve": "vault", "gateway start": "gateway", "portal serve": "portal"}

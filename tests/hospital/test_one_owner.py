@@ -9,6 +9,8 @@ from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan, open_region
 from p2pledger.demo.staff import NURSE
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.extended("settings")
 @pytest.mark.timeout(900)

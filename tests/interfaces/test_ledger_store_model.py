@@ -35,6 +35,8 @@ from tests.interfaces.chains import (
     vote,
 )
 
+pytestmark = pytest.mark.slow
+
 BODIES = [b"batch %d" % i for i in range(5)]
 STEPS = st.lists(
     st.tuples(
@@ -169,7 +171,6 @@ class LedgerStores(RuleBasedStateMachine):
             self.folder.cleanup()
 
 
-@pytest.mark.slow
 def test_both_ledger_stores_agree() -> None:
     """Same answers, same content, same refusals in the same words; nothing committed is ever lost or changed."""
     run_state_machine_as_test(

@@ -11,6 +11,8 @@ from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.objects import DirectoryStore, MemoryStore, ObjectStore
 from tests.s3 import BUCKET, serving
 
+pytestmark = pytest.mark.slow
+
 DATA = b"a sealed record"
 NAME = sha256(DATA)
 BATCH = b"b" * 16

@@ -19,6 +19,8 @@ from p2pledger.storage.write_buffer import ROW_BYTES
 from tests.interfaces.chains import CHAIN, outcome
 from tests.unit.storage.both_buffers import BUFFERS, use_buffer
 
+pytestmark = pytest.mark.slow
+
 KEYS = st.binary(min_size=1, max_size=3)
 ROOM = 10 * ROW_BYTES
 """For rows that wait: a few, so that others go into their tables."""
@@ -110,7 +112,6 @@ class StateStores(RuleBasedStateMachine):
             self.folder.cleanup()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("buffer", BUFFERS)
 def test_stores_and_model_agree(buffer: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is flushed, both stores show exactly that, and old snapshots do not move."""

@@ -38,6 +38,8 @@ from tests.network.stage import (
 )
 from tests.network.test_transport import SECOND, Names
 
+pytestmark = pytest.mark.slow
+
 A, B, C = in_order("a", "b", "c")
 MEMBERS = [A, B, C]
 OUTSIDER = member("outsider")

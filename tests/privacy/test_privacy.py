@@ -7,15 +7,15 @@ from tests.privacy.campaign import SHORT_RUN, run_seed
 from tests.privacy.harness.gateway import older_exchange
 from tests.privacy.report import explain
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize(("mode", "seed"), [(mode, seed) for mode, cases in SHORT_RUN.items() for seed in range(cases)])
 def test_a_generated_case_keeps_the_properties(mode, seed):
     result = run_seed(mode, seed)
     assert not result.new, explain(result)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(one, marks=pytest.mark.extended("privacy")) for one in range(1, 10))]
 )

@@ -11,8 +11,9 @@ from tests.privacy.runner import run_case
 from tests.privacy.vendors import with_vendor
 from tests.vendors.mocks import MOCKS
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_the_beginning_of_one_case_keeps_the_properties():
     case = with_vendor(generate("overlay", 0), "epic")
     result = run_case(replace(case, steps=case.steps[:8]))

@@ -17,6 +17,8 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 from tests.rules.replay import Chain, recorded, replay
 
+pytestmark = pytest.mark.slow
+
 LOGS = RULES.line_store_format
 STEP_MS = 40 * 86_400_000
 

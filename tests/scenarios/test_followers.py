@@ -11,10 +11,11 @@ from p2pledger.primitives.ids import Height
 from p2pledger.sim.members import adopt
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 PARAMETERS = Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=5)
 
 
-@pytest.mark.slow
 def test_every_certified_block_is_believed_by_the_members_of_its_epoch() -> None:
     """Four founders, of whom one stays, then none: passages come from a node's own ledger."""
     world = World(1, candidates=4, parameters=PARAMETERS)

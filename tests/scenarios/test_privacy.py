@@ -20,6 +20,8 @@ from p2pledger.sim.world import World
 from p2pledger.wallet.consents import grant_consent, issue_credential, register_identity, request_access
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 
+pytestmark = pytest.mark.slow
+
 SHORTEST = 7
 PUBLIC = {"transaction", "practitioner", "organisation", "hospital"}
 """Closed code words of our own that also occur in FHIR; they say nothing about anybody."""
@@ -97,7 +99,6 @@ class Town:
         return b"\n".join(parts)
 
 
-@pytest.mark.slow
 def test_no_string_of_any_ingested_bundle_is_in_anything_that_nodes_keep() -> None:
     """F-29, I-15: ids are random, records are commitments, and no schema has a free-text field."""
     town = Town()

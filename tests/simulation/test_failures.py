@@ -24,6 +24,8 @@ from p2pledger.sim.script import AfterCommit, Crash, Submit, Wait
 from p2pledger.sim.timeline import Message, Timeline
 from tests.simulation.counters import Bounded, Count, Counter, Counting, total
 
+pytestmark = pytest.mark.slow
+
 SHORT = Plan(1, heights=2, rounds=6)
 ROOT = Path(__file__).parents[2]
 
@@ -71,7 +73,6 @@ def test_an_exception_before_the_first_block_fails_the_run():
     assert "KeyError" in failure_of(Counting(Stillborn())).finding.headline
 
 
-@pytest.mark.slow
 def test_a_decoder_that_raises_on_a_byzantine_validators_junk_fails_unless_it_is_the_codecs_refusal():
     class Careless(Counter):
         def decode(self, operations):
@@ -121,7 +122,6 @@ def test_nodes_do_not_share_an_application_even_if_it_cannot_be_copied_whole():
     assert "wrote {b'salt': b'1'}" in str(failure)
 
 
-@pytest.mark.slow
 def test_a_restart_loses_what_an_application_kept_in_memory():
     class Calls(Counter):
         calls = 0
@@ -158,7 +158,6 @@ class Modelled(Counting):
             assert request.events == (b"%d" % model,)
 
 
-@pytest.mark.slow
 def test_a_wrong_answer_fails_the_check_of_the_history():
     class Stale(Counter):
         def execute(self, operation, call, state):
@@ -169,7 +168,6 @@ def test_a_wrong_answer_fails_the_check_of_the_history():
     assert (failure.finding.height, failure.finding.operation[:6]) == (1, "Count(")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_history_is_complete_and_in_real_time_order_despite_crashes(seed):
     workload = Modelled(Counter())
@@ -194,7 +192,6 @@ def test_new_worlds_use_the_newest_version_and_old_scenarios_the_first():
     assert version(World(1, workload=Counting(Counter(), [Counter(2)]))) == 1
 
 
-@pytest.mark.slow
 def test_a_recorded_seed_keeps_its_meaning():
     """The digest was recorded when all worlds had version 1. With version 2, only the hashes differ.
 

@@ -10,6 +10,8 @@ from p2pledger.sim.checker.journal import Asked, check_logged
 from p2pledger.sim.gateway import run_seed
 from tests.simulation.sampling import one_in
 
+pytestmark = pytest.mark.slow
+
 STEM, PID, SHOWN_S = b"12345678", b"p" * 16, 1_750_000_000
 PLAIN, MARKED = b"p2gw...." + STEM, b"p2go" + SHOWN_S.to_bytes(4, "big") + STEM
 DENIED = 40
@@ -21,7 +23,6 @@ def test_the_log_gets_every_access(seed: int) -> None:
     assert run_seed(seed).reached["gateway killed after healing"]
 
 
-@pytest.mark.slow
 def test_outages_bring_answers_from_the_journal_and_contradictions() -> None:
     """Two validators are the cheapest consortium that stalls while the hospital's own node runs."""
     situations = ("showed from its journal", "refused from its journal", "access contradicted", "killed after a commit")
@@ -34,7 +35,6 @@ def test_outages_bring_answers_from_the_journal_and_contradictions() -> None:
     pytest.fail(f"not all of {situations} were reached")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("n", "rules"), one_in(3, [(1, 2), (4, 1), (7, 3)]))
 def test_a_seed_repeats_itself_with_any_size_and_version(n: int, rules: int) -> None:
     assert run_seed(1, n, rules=rules).trace == run_seed(1, n, rules=rules).trace

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 GUIDE, PLANTED_BUGS, DEPLOYED = re.split(
     r"## Five planted bugs|## Deployed contracts and policies", (ROOT / "docs/research/simulator.md").read_text()
@@ -44,7 +46,6 @@ def follow(text: str, folder: Path, start: Path | None = None) -> list[int]:
     return [int(status) for status in re.findall(r"^exit status (\d+)$", output, re.MULTILINE)]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.long
 def test_the_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
@@ -59,6 +60,5 @@ def test_the_guide_shrinks_the_bug_that_needs_a_crash(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.slow
 def test_the_guide_finds_and_fixes_a_fault_in_a_deployed_contract(tmp_path):
     assert follow(GUIDE.partition("## 1.")[0] + DEPLOYED, tmp_path) == [0, 1, 0, 0]

@@ -7,6 +7,8 @@ import pytest
 from p2pledger.primitives import limits
 from p2pledger.sim import Plan
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.long
 def test_a_batch_of_junk_is_kept_only_a_few_times():

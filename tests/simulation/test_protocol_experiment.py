@@ -10,8 +10,9 @@ from p2pledger.sim.checker.blocks import round_robin
 from p2pledger.sim.script import Crash, Wait
 from tests.simulation.test_guide import ROOT, follow
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_the_checker_follows_the_rule_that_it_is_given(monkeypatch):
     monkeypatch.setattr(ValidatorSet, "primary", lambda self, epoch, view: self.members[-view % self.n].id)
     primary = next(node.index for node in Plan(1).world().nodes if node.engine.replica.is_primary)

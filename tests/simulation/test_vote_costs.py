@@ -11,6 +11,8 @@ from p2pledger.engine.messages import Agreement, LiveLinks
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 BLOCK, RIVAL, THIRD = (bytes([number]) * 32 for number in range(3))
 
 
@@ -79,7 +81,6 @@ def test_a_vote_beyond_the_quorum_is_still_evidence(order, via):
     assert node.notes.count("equivocation_seen") == 1
 
 
-@pytest.mark.slow
 def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
     whole, degraded = block_cost(10, blocks=3), block_cost(10, crashed=1, blocks=3)
     assert max(whole.signature_checks, degraded.signature_checks) <= 2 * 7 + 1

@@ -9,6 +9,8 @@ from p2pledger.contracts.parser import translate
 from tests.fuzz.contract_programs import CALL
 from tests.unit.contracts.test_version_two import EXAMPLES, Metered
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.long
 def test_a_waiting_list_holds_100000_and_no_call_costs_more_than_its_price():

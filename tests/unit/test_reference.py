@@ -5,6 +5,8 @@ import pytest
 from docs.generate import FOLDER, PAGES, render
 from docs.generate.markdown import one_line, paragraphs, table
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", PAGES)
 def test_a_generated_page_is_up_to_date(name):

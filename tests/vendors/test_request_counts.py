@@ -8,6 +8,8 @@ from p2pledger.http.client import client
 from tests.unit.gateway.place import observation
 from tests.vendors.hosting import vendor_place
 
+pytestmark = pytest.mark.slow
+
 _LONG = pytest.mark.extended("privacy")
 
 

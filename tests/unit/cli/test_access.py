@@ -10,6 +10,8 @@ from p2pledger.cli.common import clock
 from p2pledger.health.access.contracts import access_of
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow
+
 ALLERGY, NOTES = "a1" * 16, "b2" * 16
 
 
@@ -117,7 +119,6 @@ def test_lines_after_the_checkpoint_are_marked(town, asked, card, patient, monke
     assert "1 newer line is" in shown.stderr
 
 
-@pytest.mark.slow
 def test_a_sealed_wallet_asks_once(town):
     """One passphrase for who asks and about whom."""
     run("wallet", "init", town.file("sealed.wallet"), input="x\nx\n")

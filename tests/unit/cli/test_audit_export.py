@@ -15,6 +15,8 @@ from p2pledger.health.queries import log_line
 from p2pledger.node.home.home import Home
 from tests.unit.cli.town import NAMES, run, said
 
+pytestmark = pytest.mark.slow
+
 PART = "c3" * 16
 RECORD = "d4" * 16 + "/3"
 
@@ -56,7 +58,6 @@ def test_fhir_is_a_bundle_of_audit_events(town, papers):
     assert "physician" in [agent["who"].get("display") for agent in bundle["entry"][0]["resource"]["agent"]]
 
 
-@pytest.mark.slow
 def test_html_and_pdf_account_for_disclosures(town, papers):
     """From the patient's wallet, and from the custodian's home."""
     page = export(town, "html", "--card", papers[0]).read_text()

@@ -22,6 +22,8 @@ from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.cli import town as stage
 from tests.unit.cli.town import NAMES, run, said
 
+pytestmark = pytest.mark.slow
+
 
 def test_all_is_well_with_status_0(town):
     """By the home alone: its node asks the others."""

@@ -26,6 +26,8 @@ from tests.unit.health.medicines import CORNER
 from tests.unit.medicines.samples import ALL, COOLED, MADE, PACKAGES, PACKED, SENT, document
 from tests.unit.store.probes import unreachable
 
+pytestmark = pytest.mark.slow
+
 houses = test_medicine_documents.houses
 
 

@@ -12,11 +12,12 @@ from p2pledger.rules import four, three
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.client.readers import Ward
 
+pytestmark = pytest.mark.slow
+
 EVIDENCE = "ee" * 32
 RULES = ("consent", "proxy", "rules")
 
 
-@pytest.mark.slow
 def test_a_parent_is_limited_by_a_decision_or_by_the_age(tmp_path, monkeypatch):
     with town_in(tmp_path, monkeypatch, four.RULES) as town:
         child, mother = town.enrol("child", "patient"), town.enrol("mother", "patient")
@@ -43,7 +44,6 @@ def test_a_parent_is_limited_by_a_decision_or_by_the_age(tmp_path, monkeypatch):
         assert "no consortium-wide policy" in said(run(*RULES, "vote-policy", "no", "binds", *custodian, expect=USAGE))
 
 
-@pytest.mark.slow
 def test_the_index_for_a_limited_proxy_has_no_sensitive_records(tmp_path, monkeypatch):
     ward = Ward(tmp_path, sample=False, person="Eboni_Brekke")
     monkeypatch.setattr(record_read, "vault_of", lambda *_: SimpleNamespace(chart=lambda _: [ward.prepared.manifest]))
@@ -61,7 +61,6 @@ def test_the_index_for_a_limited_proxy_has_no_sensitive_records(tmp_path, monkey
         assert "no power to read" in said(run(*index, expect=USAGE))
 
 
-@pytest.mark.slow
 def test_a_limited_proxy_is_told_what_a_permission_really_opens(tmp_path, monkeypatch):
     with town_in(tmp_path, monkeypatch, four.RULES) as town:
         pid, son = town.enrol("patient", "patient"), town.enrol("son", "patient")
@@ -78,7 +77,6 @@ def test_a_limited_proxy_is_told_what_a_permission_really_opens(tmp_path, monkey
         assert note not in run("consent", "show", *town.as_person("patient")).stderr
 
 
-@pytest.mark.slow
 def test_the_commands_say_what_is_missing(tmp_path, monkeypatch):
     with town_in(tmp_path, monkeypatch, three.RULES) as town:
         limit = ("consent", "proxy", "limit", "--pid", "01" * 16, "--proxy", "02" * 16, "--sensitive", "withheld")

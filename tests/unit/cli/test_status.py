@@ -20,6 +20,8 @@ from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import key
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_homes_own_node_is_found_by_its_ports(town: Town):
     """--home alone is enough: ports.json says where it listens."""

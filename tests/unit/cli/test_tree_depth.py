@@ -9,6 +9,8 @@ from p2pledger.cli.common.exit_statuses import USAGE
 from p2pledger.rules import three, two
 from tests.unit.cli.town import NAMES, run, said, town_in
 
+pytestmark = pytest.mark.slow
+
 WARNING = "0.2.0 cannot check the proofs"
 
 

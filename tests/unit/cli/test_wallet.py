@@ -13,9 +13,10 @@ from p2pledger.health.vocabulary import IdentityKind, Role
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.safeguard("164.312(a)(2)(iii)")
-@pytest.mark.slow
 def test_a_sealed_wallet_asks_for_its_passphrase(town: Town):
     """Twice when it is made, once when it is used; a wrong one is bad configuration."""
     file = town.file("sealed.wallet")

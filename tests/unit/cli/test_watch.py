@@ -6,6 +6,8 @@ import pytest
 
 from tests.unit.cli.town import NAMES, run, said
 
+pytestmark = pytest.mark.slow
+
 ALLERGY = "a1" * 16
 
 

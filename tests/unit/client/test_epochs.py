@@ -25,8 +25,9 @@ from tests.unit.client.test_doctor import status
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, DOCTOR, PATIENT, PID, batch
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("epochs", [1, 3, 100])
 async def test_a_client_with_nothing_but_the_genesis_follows(epochs: int) -> None:
     """By itself, page by page; what was proven in the first epoch still is, and so is what happens now."""
@@ -92,7 +93,6 @@ async def test_nobody_asks_for_passages_while_the_members_stay(tmp_path: Path) -
     assert node.passages_asked == 0 and not [*tmp_path.iterdir()]
 
 
-@pytest.mark.slow
 async def test_what_was_learnt_is_kept_and_what_was_lost_is_learnt_again(tmp_path: Path) -> None:
     chain, file = lived(3), tmp_path / "passages"
     node = HonestNode(chain)
@@ -167,7 +167,6 @@ async def test_a_fork_stops_every_client_that_sees_it() -> None:
             await client.log(PID)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer",
     [lambda passages: passages[1:], lambda passages: passages[::-1], lambda _: []],

@@ -61,6 +61,8 @@ from tests.unit.health.charts import Chart
 from tests.unit.node.test_home import consortium
 from tests.unit.vault.test_volumes import Volume
 
+pytestmark = pytest.mark.slow
+
 DATA = b"a sealed record"
 REF = RecordRef(id16("batch"), 0)
 ANY = {"P2PLEDGER_VAULT__LISTEN": "127.0.0.1:0", "P2PLEDGER_VAULT__OPS_LISTEN": "127.0.0.1:0"}
@@ -77,7 +79,6 @@ def process_of(home: Home) -> VaultProcess:
     return VaultProcess(home, Vault(own_store(home), CUSTODIAN.box), node)
 
 
-@pytest.mark.slow
 def test_records_and_copies_lie_in_the_home_or_in_a_bucket(
     roots: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,7 +119,6 @@ def test_replicas_are_members_by_name(roots: list[Path]) -> None:
     assert len(replicas_of(first, Vault(own_store(first), CUSTODIAN.box)).holders) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listed", "before", "after"),
     [
@@ -197,7 +197,6 @@ def test_a_setting_that_cannot_be_meant_is_named(roots: list[Path], setting: str
         Home.load(roots[0], {f"P2PLEDGER_VAULT__{setting}": value})
 
 
-@pytest.mark.slow
 async def test_members_keep_copies_and_readers_only_fetch(roots: list[Path]) -> None:
     """F-09, F-36: by the key that a caller has proven; and nothing is given while the own node does not answer."""
     home, member = Home.load(roots[0], ANY), Home.load(roots[1], {})
@@ -270,7 +269,6 @@ def metrics_of(process: VaultProcess) -> CollectorRegistry:
     return metrics
 
 
-@pytest.mark.slow
 async def test_a_bucket_that_refuses_a_write_raises_the_alert(
     roots: list[Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

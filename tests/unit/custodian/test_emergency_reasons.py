@@ -13,8 +13,9 @@ from tests.unit.client.readers import PHYSICIAN, Ward
 from tests.unit.custodian.stage import PARTNER, STRANGER, StagedCustodian
 from tests.unit.health.world import NOTES, PID
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     hospital, salt = StagedCustodian(Ward(tmp_path), tmp_path), bytes(SALT_BYTES)

@@ -35,6 +35,8 @@ from tests.unit.execution.ledger import id16
 from tests.unit.fhir.samples import BULK_KINDS, PATIENTS, bundle, ndjson
 from tests.unit.health.world import BERG, PID, World
 
+pytestmark = pytest.mark.slow
+
 PATIENT_BOX = BoxKey(sha256(b"patient's box"))
 STRANGER_BOX = BoxKey(sha256(b"stranger's box"))
 CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
@@ -70,6 +72,7 @@ def test_every_record_comes_back_byte_for_byte(vault: Vault, prepared: PreparedB
     assert leaf.commitment == prepared.manifest.entries[17].commitment
 
 
+@pytest.mark.smoke
 def test_the_chain_accepts_the_batch_once(prepared: PreparedBatch) -> None:
     """The real contract takes the operation; the same file again is E_DUP, in the vault and on the chain."""
     world = World()
@@ -79,6 +82,7 @@ def test_the_chain_accepts_the_batch_once(prepared: PreparedBatch) -> None:
     assert world.submit(BERG, again.operation) == Code.E_DUP
 
 
+@pytest.mark.smoke
 def test_a_batch_is_kept_once(vault: Vault, prepared: PreparedBatch) -> None:
     with pytest.raises(Rejected) as refused:
         vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
@@ -359,7 +363,6 @@ def test_an_interrupted_batch_is_not_there_and_can_be_taken_in_again(tmp_path: P
     assert vault.open_record(RecordRef(batch_id, 0), prepared.operation.root)
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::p2pledger.custodian.ingest.seal.LeftOutWarning")
 def test_a_bulk_export_becomes_one_batch_for_each_patient() -> None:
     """Thirteen patients; organisations, locations and practitioners belong to nobody's batch."""
@@ -405,7 +408,6 @@ KEY, _ = shared_key(4)
 CAPSULES = Capsules.to_key(KEY.key, ChainId(b"c" * 32))
 
 
-@pytest.mark.slow
 def test_with_a_joint_key_each_record_has_a_capsule_of_its_own_content_key() -> None:
     """F-09: what t validators open is the key of this record and of no other; custodian and patient still open all."""
     prepared = prepare_bundle(bundle("Fidel_Bins"), dataclasses.replace(ORIGIN, capsules=CAPSULES), PATIENT)
@@ -423,7 +425,6 @@ def test_with_a_joint_key_each_record_has_a_capsule_of_its_own_content_key() -> 
     assert open_record(prepared.objects[manifest.entries[0].object], manifest.ref(0), manifest, PATIENT_BOX)
 
 
-@pytest.mark.slow
 def test_the_vault_gives_what_a_reader_needs_of_a_record(tmp_path: Path) -> None:
     prepared = prepare_bundle(bundle("Fidel_Bins"), dataclasses.replace(ORIGIN, capsules=CAPSULES), PATIENT)
     vault = Vault(tmp_path / "vault", CUSTODIAN.box)

@@ -34,6 +34,8 @@ from tests.unit.health.world import PID
 from tests.unit.node.test_home import consortium
 from tests.unit.records.test_emergency import READER, SUMMARY, capsule, house, shelf_in, tables_in
 
+pytestmark = pytest.mark.slow
+
 REF = RecordRef(id16("batch"), 3)
 
 
@@ -111,7 +113,6 @@ def import_until_killed(folder, step):
 
 
 @pytest.mark.extended("exhaustive")
-@pytest.mark.slow
 def test_an_import_that_is_killed_at_any_step_loses_nothing(chain, tmp_path):
     card = card_in(unpack(tmp_path / "warm"))
     import_all(tmp_path / "warm")  # The children need not compile the statements again.

@@ -12,8 +12,9 @@ from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import hash32
 from tests.unit.health.world import DOCTOR, FOREVER_MS, PATIENT, PID
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_a_limit_takes_sensitive_records_out_of_lists_that_a_gateway_has_cached(tmp_path):
     ward = Ward(tmp_path, Chain(4), person="Eboni_Brekke")
     chain, stamps = ward.chain, {"PWATRNY": b"none", "TREAT": b"none"}

@@ -6,8 +6,9 @@ from bench.simulation.cluster import VirtualNode
 from bench.simulation.overload import Overload, OverloadedChain
 from p2pledger.engine.events import Flush
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_each_validator_has_its_own_delay_but_none_when_the_chain_comes_to_rest(monkeypatch) -> None:
     chain, perform = OverloadedChain(Overload(transaction_ms=0.1), 1), VirtualNode._perform_one
     delays: dict[int, list[int]] = {}

@@ -26,6 +26,8 @@ from tests.unit.health.charts import Chart
 from tests.unit.health.seats import active, run, seats_of, until_active
 from tests.unit.health.world import World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def three() -> Members:

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 from p2pledger.primitives.ids import Height
 from p2pledger.sim.world import World
@@ -21,7 +23,6 @@ for height in range(1, ledger.tip() + 1):
 """
 
 
-@pytest.mark.slow
 def test_roots_do_not_depend_on_how_a_process_hashes() -> None:
     """P22: nodes that execute the same blocks have the same roots, whatever PYTHONHASHSEED is."""
     chains = {

@@ -28,6 +28,8 @@ from tests.unit.gateway.test_consents import asked, sign
 from tests.unit.gateway.vaults import SYSTEM, VaultPlace, vault_place
 from tests.unit.health.world import BERG, PID
 
+pytestmark = pytest.mark.slow
+
 Resource = dict[str, Any]
 Get = Callable[[str], Awaitable[httpx2.Response]]
 _DIAGNOSES = ("K35.8", "F05.9", "F03", "F32.9", "F41.1", "F10.2", "B20")

@@ -3,10 +3,13 @@
 from dataclasses import replace
 
 import msgspec
+import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.code_sample import LabelCheck, code_report
 from tests.unit.gateway.test_check import refuse
+
+pytestmark = pytest.mark.slow
 
 
 async def test_the_test_patient_is_sampled_if_the_server_lists_nothing_else(place, monkeypatch):

@@ -25,6 +25,8 @@ from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import DEFAULT_LEASES, NO_LEASES, Place, about_ann, observation, place_in
 from tests.unit.gateway.test_overlay import HIV, shown
 
+pytestmark = pytest.mark.slow
+
 VERSION = {"meta": {"versionId": "1", "lastUpdated": "2024-01-01T00:00:00Z"}}
 
 
@@ -116,7 +118,6 @@ def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
     return [step for name in sorted(interactions) for step in every[name]]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1_200)  # It needs a minute of CPU time, which a busy machine can stretch tenfold.
 @pytest.mark.parametrize(
     "leases",

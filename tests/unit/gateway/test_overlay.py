@@ -17,10 +17,11 @@ from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 HIV = {"meta": {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}}
 
 
-@pytest.mark.slow
 async def test_a_consent_shows_records_and_leaves_a_line_in_the_log(place: Place) -> None:
     """Staff on the list is enrolled at its first request; each answer stands in the patient's log."""
     place.patient("ann", observation("pulse"), observation("virus", **HIV))
@@ -31,6 +32,7 @@ async def test_a_consent_shows_records_and_leaves_a_line_in_the_log(place: Place
     assert [(line.decision, line.purpose, line.n_records) for line in place.log("ann")] == [(0, "TREAT", 1)]
 
 
+@pytest.mark.smoke
 async def test_who_may_see_nothing_is_refused_and_logged(place: Place) -> None:
     """A denied access stands in the patient's log, and nobody's id gets the same answer."""
     place.patient("ann", observation("pulse"))
@@ -42,6 +44,7 @@ async def test_who_may_see_nothing_is_refused_and_logged(place: Place) -> None:
     assert asked == {"/Patient/ann", "/Patient/nobody", *linking}  # No record is fetched.
 
 
+@pytest.mark.smoke
 async def test_after_a_consent_was_revoked_nothing_is_shown(place: Place) -> None:
     """From the next request on."""
     place.patient("ann", observation("pulse"))
@@ -75,7 +78,6 @@ async def test_a_hidden_record_leaves_no_trace(place: Place, path: str) -> None:
     assert (without.status_code, shown(without)) == (with_it.status_code, shown(with_it))
 
 
-@pytest.mark.slow
 async def test_who_asks_for_a_hidden_record_stands_in_the_log_soon_after(place: Place) -> None:
     """Once a minute for records of a kind: programs that follow all links would be shut out by the chain."""
     place.patient("ann", *(observation(name, **HIV) for name in ("virus", "load")), observation("pulse"))
@@ -105,7 +107,6 @@ async def test_a_wrong_purpose_tells_nothing_either(place: Place) -> None:
     assert (await place.get("Organization", **{"Purpose-Of-Use": "curiosity"})).status_code == 200
 
 
-@pytest.mark.slow
 async def test_a_record_is_as_sensitive_as_what_it_refers_to(place: Place) -> None:
     """Also where only the record is asked for, and neither says so itself nor comes with what does."""
     condition = {"resourceType": "Condition", "id": "illness", **HIV}
@@ -121,7 +122,6 @@ async def test_a_record_is_as_sensitive_as_what_it_refers_to(place: Place) -> No
     assert (await place.get("Claim/bill")).status_code == 404
 
 
-@pytest.mark.slow
 async def test_records_of_somebody_else_end_the_request(place: Place) -> None:
     """An upstream server that answers with another patient's record gets nothing passed on."""
     place.patient("ann", observation("pulse"))
@@ -181,7 +181,6 @@ async def test_patients_see_their_own_chart_without_a_line(place: Place) -> None
     assert (ids(answer), other.status_code, place.log("ann")) == (["virus"], 404, [])
 
 
-@pytest.mark.slow
 async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Place) -> None:
     """Our own node's last state decides, the answer says so, and the line comes as soon as the chain moves."""
     place.patient("ann", observation("pulse"), observation("virus", **HIV))
@@ -197,7 +196,6 @@ async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Pl
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([0, 0], 0)
 
 
-@pytest.mark.slow
 async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,7 +226,6 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     assert ([line.decision for line in place.log("ann")], len(journal), journal.contradicted) == ([0], 0, 0)
 
 
-@pytest.mark.slow
 async def test_a_suspended_reader_who_has_returned_counts_as_unknown_until_the_chain_has_resumed_them(
     place: Place,
 ) -> None:
@@ -250,7 +247,6 @@ async def test_a_suspended_reader_who_has_returned_counts_as_unknown_until_the_c
         assert refusal.value.code is code
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("without_leases")
 async def test_a_role_that_is_new_in_an_outage_reaches_the_chain_before_the_accesses(
     place: Place, monkeypatch: pytest.MonkeyPatch
@@ -296,7 +292,6 @@ async def test_what_the_chain_denies_afterwards_is_kept_for_the_privacy_officer(
     assert (len(place.running.journal), place.running.journal.contradicted) == (0, 1)
 
 
-@pytest.mark.slow
 async def test_a_record_that_names_its_patient_by_the_gateways_address_is_hers(place: Place) -> None:
     """Her consents decide, it inherits labels along such references, and clients get the address back unchanged."""
     ann = {"reference": f"{place.url}/Patient/ann/_history/1"}

@@ -2,10 +2,13 @@
 
 from urllib.parse import quote, urlencode
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from p2pledger.gateway.urls import url_below
+
+pytestmark = pytest.mark.slow
 
 BASE = "https://fhir.example.org/r4"
 texts = st.text("aZ0_.~-$/?&=+%|:, \né٣", max_size=3)

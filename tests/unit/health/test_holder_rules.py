@@ -19,6 +19,8 @@ from tests.unit.execution.ledger import key
 from tests.unit.execution.members import NAMES, Members, new_key, newcomer, removal, validator
 from tests.unit.health.seats import Seat, active, run, seats_of, until_active, wait_out_the_phase
 
+pytestmark = pytest.mark.slow
+
 REFRESH = CeremonyId(1, 1, 0)
 
 
@@ -76,7 +78,6 @@ def four():
 # Changing validators
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("change", [removal("Wald"), new_key("Wald")], ids=["leave", "new machine"])
 def test_a_validator_leaves_only_when_enough_others_have_proven_a_share(four, change):
     """G6: three validators that received a share stay, but one of them has lost it."""
@@ -151,7 +152,6 @@ def test_a_key_that_is_lost_already_holds_nothing_up(four):
     assert four.ready("Berg") == Code.OK
 
 
-@pytest.mark.slow
 def test_every_key_is_protected_and_refreshed_not_only_the_newest(four):
     four.nodes["Berg"].wish(CeremonyRequest(2, 0))
     until_active(four, four.running(), 2)
@@ -173,7 +173,6 @@ def test_nodes_report_nothing_while_all_is_as_the_chain_assumes(four):
 # A new consensus key
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 4])
 def test_a_node_deals_its_share_under_its_new_consensus_key(size):
     """G7: its share is needed, because every share is with three members, and Tal has lost its own with four."""
@@ -187,7 +186,6 @@ def test_a_node_deals_its_share_under_its_new_consensus_key(size):
     members.assert_all_hold(1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rules", [3, 4])
 def test_a_node_acts_for_its_former_key_until_the_new_one_is_adopted(rules):
     members = Consortium(rules=rules)
@@ -198,7 +196,6 @@ def test_a_node_acts_for_its_former_key_until_the_new_one_is_adopted(rules):
     members.assert_all_hold(1)
 
 
-@pytest.mark.slow
 def test_a_resharing_that_is_stuck_in_version_3_ends_in_version_4():
     members = Consortium(rules=3)
     members.restore("Tal")
@@ -272,7 +269,6 @@ def test_version_3_has_no_reports():
 # A lost share
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rules", [3, 4])
 def test_a_node_without_a_share_asks_for_a_refresh_once_all_are_there(rules):
     """G8: a validator that is down would lose its share in turn."""

@@ -26,6 +26,8 @@ from p2pledger.threshold.shamir import combine
 from tests.unit.execution.ledger import Ledger, codes, founding_of, hash32, key
 from tests.unit.health.ceremonies import Keeper, hold, keepers_of, seat_at
 
+pytestmark = pytest.mark.slow
+
 NAMES = ["Berg", "Tal", "See", "Wald", "Moor", "Heide", "Kliff"]
 FIRST = CeremonyId(1, 0, 0)
 SIZES = (4, 5, 7)
@@ -57,7 +59,6 @@ def joined(keepers: list[Keeper], identifier: CeremonyId = FIRST) -> list[Keeper
     return keepers
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_validators_make_a_joint_key_over_the_chain(n: int) -> None:
     """I-3: t = n − f of them, and any t."""
@@ -177,7 +178,6 @@ def test_two_seats_do_not_show_one_key_and_no_key_opens_for_all(ledger: Ledger, 
     assert ledger.submit(keepers[1].node, LtsInit(FIRST, bytes(32))) == Code.E_FORMAT
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_a_refresh_keeps_the_key_and_old_shares_are_of_no_use(n: int) -> None:
     """I-10, on the chain."""
@@ -215,7 +215,6 @@ def test_who_has_no_old_share_still_receives_a_new_one(ledger: Ledger, keepers: 
     assert (1, 1) in absent.shares
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(4, 7), (7, 4), (4, 4)])
 def test_a_new_validator_set_receives_the_old_key(before: int, after: int) -> None:
     """I-10, F-04: who gives up its seat deals once more, and holds nothing of use then."""
@@ -291,7 +290,6 @@ def test_slander_is_answered_on_the_chain_and_bounded(ledger: Ledger, keepers: l
     assert active.key.threshold == 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("crash_at", range(12))
 def test_a_crash_at_any_word_changes_nothing(crash_at: int) -> None:
     """A node that has written its seed (and its share before confirming) says after a crash what it would have said.

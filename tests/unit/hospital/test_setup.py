@@ -13,6 +13,8 @@ from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = """
 hospital = {issuer = "https://login.city.example", subject_claim = "oid"}
 adt.systems.CITY = "urn:city"
@@ -56,6 +58,7 @@ def city(tmp_path):
     return City(tmp_path)
 
 
+@pytest.mark.smoke
 def test_each_fact_is_written_once_and_reaches_every_service(city):
     city.set_up()
     city.edit("[vault]", 'staff.base = "https://staff.city.example"\n[vault]')
@@ -80,6 +83,7 @@ def test_each_fact_is_written_once_and_reaches_every_service(city):
     assert portal.proxied and len(home.config.vault.gateways) == 1
 
 
+@pytest.mark.smoke
 def test_a_second_run_changes_nothing_and_no_folder_gets_a_key_of_the_home(city):
     city.set_up()
     before = city.files(city.home, city.gateway, city.portal)

@@ -39,6 +39,8 @@ from tests.privacy.harness.addresses import NODE_PORTS
 from tests.privacy.harness.chain import Chain, founded, start_nodes
 from tests.unit.health.world import FOREVER_MS
 
+pytestmark = pytest.mark.slow
+
 KEYS = copy_keys(bytes(32), bytes(32))
 
 
@@ -234,7 +236,6 @@ async def test_a_copy_that_may_have_slept_through_a_block_needs_a_confirmation(m
     assert member.copy.view() is None
 
 
-@pytest.mark.slow
 @at_a_member
 async def test_a_copy_is_not_used_once_a_node_without_the_feed_has_got_further(member):
     await member.start()

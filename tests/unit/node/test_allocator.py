@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 BURSTS = """
 import sys, threading
 from pathlib import Path
@@ -45,7 +47,6 @@ def grown_mib(mode):
     return [int(line) for line in done.stdout.split()]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc's malloc is tuned")
 def test_threads_share_their_free_memory_and_it_is_returned():
     (plain,), (shared, trimmed) = grown_mib("plain"), grown_mib("small")

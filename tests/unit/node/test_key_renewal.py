@@ -9,10 +9,11 @@ from p2pledger.primitives.errors import InvalidInput
 from tests.unit.execution.members import validator
 from tests.unit.health.test_holder_rules import Consortium
 
+pytestmark = pytest.mark.slow
+
 HOME = SimpleNamespace(validator=validator("Berg"), founding=SimpleNamespace(application=""))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "rules", "refusal"),
     [(4, 3, None), (4, 4, None), (3, 4, None), (3, 3, "too few holders"), (2, 4, "stop for good")],

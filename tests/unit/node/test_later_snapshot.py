@@ -29,6 +29,8 @@ from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.unit.execution.ledger import key
 from tests.unit.node.lone import Lone, home_of_one, lone_node
 
+pytestmark = pytest.mark.slow
+
 EPOCHS = 3
 
 
@@ -156,7 +158,6 @@ def changed(tmp_path_factory: pytest.TempPathFactory) -> Home:
     return home
 
 
-@pytest.mark.slow
 def test_the_whole_ledger_is_executed_again_through_all_epochs(changed: Home, tmp_path: Path) -> None:
     """`resync` knows what each epoch began with."""
     home = Home.load(shutil.copytree(changed.layout.root, tmp_path / "home"), {})

@@ -17,6 +17,8 @@ from p2pledger.node.node import MemberNode, opened
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.ids import NodeId
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[MemberNode]:

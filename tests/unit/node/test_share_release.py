@@ -41,6 +41,8 @@ from tests.unit.health.charts import READER, Chart
 from tests.unit.health.one_time import OneTimeChart
 from tests.unit.health.world import BERG, DOCTOR, NOTES, NURSE, PATIENT, TAL, World
 
+pytestmark = pytest.mark.slow
+
 
 class Tip:
     """What a node's release needs of an engine, of a chain in memory."""

@@ -15,8 +15,9 @@ from tests.unit.gateway.enrolling import MRN, person
 from tests.unit.portal.test_meeting_patients import call
 from tests.unit.portal.test_staff_server import consoles_in
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 async def test_the_consoles_find_patients_whom_no_gateway_has_seen(tmp_path):
     genesis = {"rules": 3, "parameters": {"default_policy": "basic-normal"}}
     async with consoles_in(tmp_path, **genesis) as consoles, trio.open_nursery() as nursery:

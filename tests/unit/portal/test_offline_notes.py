@@ -25,6 +25,8 @@ from tests.postgres import PostgresServer
 from tests.unit.gateway.place import ReleaseClock, StoppableNode
 from tests.unit.portal.test_staff_server import BASE, consoles_in
 
+pytestmark = pytest.mark.slow
+
 NOTE = b"allergic to penicillin"
 STAFF = "subject,role,until,emergency\ndr-weber,physician,,ward\nclerk,clerk,,\n"
 
@@ -80,7 +82,6 @@ async def open_note(consoles, server, browser, device, pid, before_signing=lambd
     return result[0]
 
 
-@pytest.mark.slow
 async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number(each_database, tmp_path):
     async with consoles_in(tmp_path, servers=2) as consoles:
         browser, device, pid = await doctor_and_patient(consoles)
@@ -94,7 +95,6 @@ async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number
         assert [one.number for one in other.openings()] == [1, 2]
 
 
-@pytest.mark.slow
 async def test_a_note_opens_in_the_machines_own_sequence_while_the_file_is_locked(tmp_path, monkeypatch):
     monkeypatch.setattr(spool, "WAIT_S", 0.01)
     async with consoles_in(tmp_path, rules=4) as consoles:

@@ -14,6 +14,8 @@ from p2pledger.wallet.consents import ConsentCard, request_access
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.portal.test_staff_server import Consoles, consoles_in
 
+pytestmark = pytest.mark.slow
+
 
 class SigningBrowser:
     def __init__(self, consoles: Consoles, device: PersonKeys) -> None:
@@ -40,7 +42,6 @@ class SigningBrowser:
         return str(self.last.pop("decided")[2])
 
 
-@pytest.mark.slow
 async def test_equal_refusals_are_logged_once_and_hide_no_new_consent(tmp_path: Path) -> None:
     async with consoles_in(tmp_path) as consoles:
         place, browser = consoles.place, SigningBrowser(consoles, (await consoles.approved("dr-weber"))[1])

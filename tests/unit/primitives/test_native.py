@@ -21,6 +21,8 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.storage import patches
 
+pytestmark = pytest.mark.slow
+
 KEYS = [bytes([number]) * 32 for number in range(limits.COSIGNERS_MAX + 2)]
 NUMBERS = [-1, 2**64 - 1, *(2**bits - less for bits in (0, 7, 8, 16, 32, 63) for less in (0, 1))]
 

@@ -22,6 +22,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.world import DOCTOR, PATIENT, PID, TAL
 
+pytestmark = pytest.mark.slow
+
 SUMMARY = b'{"resourceType":"AllergyIntolerance","code":"penicillin"}'
 HOUSE = BoxKey(sha256(b"Tal's box"))
 READER = PersonKeys(id16("Tal"), id16("doctor"), DOCTOR, BoxKey(sha256(b"doctor's box")))
@@ -121,7 +123,6 @@ async def test_a_crash_between_chain_and_note_anchors_nothing_twice(
     assert shelf.unanchored() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("too_early", [0, 1, 3])
 async def test_a_restored_journal_continues_from_the_chain(chain, shelf, tmp_path, too_early) -> None:
     """The backup has an opening that was anchored later, and lacks two. `too_early` more are made before anchoring."""

@@ -32,6 +32,8 @@ from tests.unit.execution.ledger import id16
 from tests.unit.health.ceremonies import hold
 from tests.unit.health.world import DAY_MS, EMERGENCY, PATIENT, PID, TAL
 
+pytestmark = pytest.mark.slow
+
 ENDLESS = ClientTimeouts(silence_s=1e6, busy_first_s=0.01, busy_most_s=0.05, total_s=1e6)
 """Who waits for a straggler with this never gets anything."""
 
@@ -69,6 +71,7 @@ async def busy_elsewhere(holder: Holder, reply: SharesReply) -> SharesReply:
     raise Rejected(Code.E_NO_SHARE, "this node holds no share")
 
 
+@pytest.mark.smoke
 async def test_the_physician_reads_exactly_the_seven_allergies(ward: Ward, allergies: ChartIndex) -> None:
     """From the request to the bytes of the bundle; a line of the log says so."""
     seen: list[tuple[int, int]] = []
@@ -84,6 +87,7 @@ async def test_the_physician_reads_exactly_the_seven_allergies(ward: Ward, aller
     assert ward.chain.log()[-1].access_id == ticket.access_id
 
 
+@pytest.mark.smoke
 async def test_an_eighth_record_stays_closed(ward: Ward, allergies: ChartIndex) -> None:
     """The vault may hand out its bytes; no validator gives a share of its key."""
     eighth = next(entry.ref for entry in ward.chart.entries if entry.resource_class != "allergy")
@@ -111,7 +115,6 @@ async def test_a_reader_that_hides_a_record_among_others_is_refused_by_the_valid
             await read_records(ledger, ward.own, ticket, [eighth.ref])
 
 
-@pytest.mark.slow
 async def test_who_sends_wrong_shares_is_named_and_does_no_harm(ward: Ward, allergies: ChartIndex) -> None:
     async with ward.reader(ward.holders(Tal=wrong)) as ledger:
         ticket = await ward.allowed(ledger, allergies)
@@ -151,7 +154,6 @@ async def test_shares_under_another_index_or_of_another_sharing_are_named(ward: 
     assert "See: sends shares of sharing 1.7, proven is 1.0" in str(failed.value)
 
 
-@pytest.mark.slow
 async def test_a_key_is_asked_for_once_and_again_when_it_was_shared_anew(tmp_path: Path) -> None:
     """A reader at work asks for shares and nothing else; that there are new ones, the validators' answers tell it."""
     tmp_path.chmod(0o700)
@@ -174,7 +176,6 @@ async def test_a_key_is_asked_for_once_and_again_when_it_was_shared_anew(tmp_pat
     assert sum(holder.states for holder in holders) > asked
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("old_proofs", [4, 3], ids=["in time", "just after the wait"])
 async def test_a_read_waits_for_the_checkpoint_that_proves_new_shares(tmp_path, monkeypatch, old_proofs):
     if old_proofs == 3:
@@ -253,7 +254,6 @@ async def test_another_record_in_place_of_one_is_no_answer(ward: Ward, allergies
             await read_records(ledger, Swapping(ward.vault), ticket)
 
 
-@pytest.mark.slow
 async def test_a_revocation_after_the_receipt_ends_it(tmp_path: Path) -> None:
     """I-2: the code in which the validators refuse is what the reader is told."""
     tmp_path.chmod(0o700)
@@ -268,7 +268,6 @@ async def test_a_revocation_after_the_receipt_ends_it(tmp_path: Path) -> None:
             await read_records(ledger, ward.own, ticket)
 
 
-@pytest.mark.slow
 async def test_broken_glass_opens_records_with_a_second_signature(tmp_path: Path) -> None:
     """F-15: the reason and a colleague's signature are judged again by each validator; no consent is needed."""
     tmp_path.chmod(0o700)

@@ -24,6 +24,8 @@ from tests.unit.threshold.stage import (
     random_of,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=[(kind, n) for kind in BACK_ENDS for n in SIZES], ids=lambda it: f"{it[0]}-{it[1]}")
 def keepers(request: pytest.FixtureRequest) -> Keepers:
@@ -49,6 +51,7 @@ def other_labels() -> list[Label]:
     ]
 
 
+@pytest.mark.smoke
 def test_any_t_holders_open_it(keepers: Keepers, capsule: bytes) -> None:
     """t = n − f: as many as agreement needs, so what is available to agree is available to open."""
     shares = keepers.shares(capsule)
@@ -59,6 +62,7 @@ def test_any_t_holders_open_it(keepers: Keepers, capsule: bytes) -> None:
         assert (opened.content_key, opened.wrong) == (CONTENT_KEY, ())
 
 
+@pytest.mark.smoke
 def test_fewer_than_t_do_not_and_the_missing_are_named(keepers: Keepers, capsule: bytes) -> None:
     shares = keepers.shares(capsule)
     few = dict(list(shares.items())[: keepers.release.threshold - 1])
@@ -150,7 +154,6 @@ def test_a_key_remembers_no_more_senders_than_fit(keepers: Keepers, capsule: byt
     assert [READER.open(one, b"context") for one in sealed + sealed] == [bytes([n]) for n in range(70)] * 2
 
 
-@pytest.mark.slow
 def test_a_changed_capsule_serves_nobody(keepers: Keepers, capsule: bytes) -> None:
     """Any byte of it."""
     for place in range(0, len(capsule), 7):

@@ -17,6 +17,8 @@ from p2pledger.trials.study_folder import StudyFolder, code_hash
 from p2pledger.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from tests.unit.trials.sponsor import FALLS, PAIN, SLEEP, STUDY, Sponsor, report
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def sponsor(tmp_path: Path) -> Sponsor:

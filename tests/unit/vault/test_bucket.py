@@ -13,6 +13,8 @@ from p2pledger.vault import bucket
 from p2pledger.vault.bucket import BucketStore
 from tests.s3 import BUCKET, S3, serving
 
+pytestmark = pytest.mark.slow
+
 DATA = b"a sealed record"
 NAME = sha256(DATA)
 
@@ -35,7 +37,6 @@ def test_a_changed_byte_is_found(s3: S3) -> None:
     assert refused.value.code == Code.E_COMMIT_MISMATCH
 
 
-@pytest.mark.slow
 def test_a_scanned_document_goes_and_comes_in_parts(s3: S3) -> None:
     """One part after the other, so that a slow line finishes each in time."""
     store = BucketStore.at(f"s3://{BUCKET}/vault", s3.endpoint, "us-east-1")
@@ -79,7 +80,6 @@ def test_an_address_that_cannot_be_meant_is_refused(url: str, endpoint: str, wor
         BucketStore.at(url, endpoint, "us-east-1")
 
 
-@pytest.mark.slow
 def test_a_frozen_bucket_is_named_and_then_not_waited_for(s3: S3, monkeypatch: pytest.MonkeyPatch) -> None:
     working = BucketStore.at(f"s3://{BUCKET}/vault", s3.endpoint, "us-east-1")
     assert not working.keeps_versions()

@@ -29,6 +29,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
 from tests.unit.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, account
 
+pytestmark = pytest.mark.slow
+
 DID = id16("doctor")
 NONCE = "a nonce of the verifier"
 
@@ -112,7 +114,6 @@ def _decoded(part: str) -> bytes:
     return base64.urlsafe_b64decode(part + "=" * (-len(part) % 4))
 
 
-@pytest.mark.slow
 async def test_it_ends_with_its_entry_on_the_chain(office: Office) -> None:
     """Before and after its period to the millisecond, and from the block that takes it back."""
     assert await office.refusal(now_ms=office.start - 1) == Code.E_NOT_YET
@@ -193,7 +194,6 @@ async def test_other_algorithms_and_kinds_of_token_are_refused(
     assert await office.refusal(f"{changed}.{claims}.{signature}") == Code.E_FORMAT
 
 
-@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.data())
 def test_a_changed_token_is_never_taken(data: st.DataObject) -> None:

@@ -24,6 +24,8 @@ from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.ceremonies import hold, keepers_of
 from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
 
+pytestmark = pytest.mark.slow
+
 PEOPLE = ("aunt", "brother", "cousin")
 DELAY_MS = 3 * DAY_MS
 
