@@ -71,6 +71,7 @@ def test_every_function_with_mutants_is_found() -> None:
         assert isinstance(function_of(mutant), FunctionType)
 
 
+@pytest.mark.slow
 def test_no_explanation_is_about_a_mutant_that_is_not_there() -> None:
     """Whoever changes a function looks at the explanations of its survivors again."""
     known = report.explanations()

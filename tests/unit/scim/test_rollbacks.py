@@ -17,8 +17,6 @@ from p2pledger.vault.bucket import BucketStore
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.scim.provider import BASE, DEACTIVATE, Provider, id_of
 
-pytestmark = pytest.mark.slow
-
 CUSTODIAN = Custodian.of_box_seed(bytes(16), bytes(32))
 
 
