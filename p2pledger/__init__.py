@@ -8,6 +8,7 @@ import sys
 
 TYPE_CHECKING = False  # Importing `typing` is slow, and every program starts here.
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from importlib.machinery import ModuleSpec
 
     from p2pledger import aio as aio
@@ -31,6 +32,20 @@ class _OldModules:
         return OldModules().find_spec(name)
 
 
+class _LeftoverFolders:
+    """A finder for moved packages whose `__pycache__` was left behind, which Python would import as empty packages."""
+
+    @staticmethod
+    def find_spec(name: str, path: "Sequence[str] | None", target: object = None) -> "ModuleSpec | None":
+        if not (path and name.startswith("p2pledger.")):
+            return None
+        folder = f"{path[0]}/{name.rpartition('.')[2]}"
+        if not os.path.isdir(folder) or os.path.exists(f"{folder}/__init__.py") or os.path.exists(f"{folder}.py"):
+            return None
+        return _OldModules.find_spec(name, path)
+
+
+sys.meta_path.insert(0, _LeftoverFolders)
 sys.meta_path.append(_OldModules)
 
 if not TYPE_CHECKING:

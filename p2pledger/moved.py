@@ -1,6 +1,6 @@
 """Keep the import paths of earlier releases working after a module or a name has moved.
 
-The tables are in `moved_paths.py`. An old module is created when it is first imported. Each name that a program reads
+The table is `moved_paths.toml`. An old module is created when it is first imported. Each name that a program reads
 from it comes from the module that defines the name now, with a DeprecationWarning that gives the new path. A module
 that still exists, but has lost or renamed a name, ends with `__getattr__ = names_of(__name__)`.
 """
@@ -9,11 +9,62 @@ import importlib
 import sys
 import warnings
 from collections.abc import Callable
+from functools import cache
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
+from typing import NamedTuple
 
 _ROOT = "p2pledger."
 _MISSING = object()
+
+
+class MovedPaths(NamedTuple):
+    """The sections of `moved_paths.toml`, which explains them."""
+
+    packages: dict[str, str]
+    modules: dict[str, list[str]]
+    names: dict[str, str]
+
+
+@cache
+def moved_paths() -> MovedPaths:
+    """Read the table. A program that uses only today's paths never needs it."""
+    import tomllib
+    from importlib.resources import files
+
+    return MovedPaths(**tomllib.loads((files("p2pledger") / "moved_paths.toml").read_text("utf-8")))
+
+
+def homes_of(old: str) -> list[str]:
+    """List the modules that now define the names of the module `old`, the likeliest first."""
+    table, package = moved_paths(), old
+    if old in table.modules:
+        return table.modules[old]
+    while package and package not in table.packages:
+        package = package.rpartition(".")[0]
+    if not package:
+        return []
+    new = table.packages[package] + old.removeprefix(package)
+    return [new] if _spec_of(new) else []
+
+
+def _spec_of(path: str) -> ModuleSpec | None:
+    """Find one of today's modules without running it."""
+    from importlib.util import find_spec
+
+    try:
+        spec = find_spec(_ROOT + path)
+    except ModuleNotFoundError:  # Its package does not exist either.
+        return None
+    return spec if spec and spec.origin else None
+
+
+def _was_package(old: str) -> bool:
+    table = moved_paths()
+    if old in table.packages or any(other.startswith(f"{old}.") for other in (*table.packages, *table.modules)):
+        return True
+    spec = None if old in table.modules else _spec_of(homes_of(old)[0])
+    return spec is not None and spec.submodule_search_locations is not None
 
 
 def names_of(module: str, stacklevel: int = 2) -> Callable[[str], object]:
@@ -43,11 +94,10 @@ def _look_up(path: str) -> object:
 
 def _candidates(old: str, name: str) -> list[str]:
     """List the paths at which a name of the module `old` may be found today, the likeliest first."""
-    from p2pledger.moved_paths import MODULES, NAMES
-
-    if path := NAMES.get(f"{old}.{name}"):
+    renamed = moved_paths().names
+    if path := renamed.get(f"{old}.{name}"):
         return [path]
-    return [NAMES.get(f"{home}.{name}", f"{home}.{name}") for home in MODULES.get(old, ())]
+    return [renamed.get(f"{home}.{name}", f"{home}.{name}") for home in homes_of(old)]
 
 
 def _is_submodule(package: str, name: str) -> bool:
@@ -60,29 +110,26 @@ def _is_submodule(package: str, name: str) -> bool:
 
 def _public_names(module: str) -> list[str]:
     """List what `from module import *` imports: the module's own public names, and those that it forwards."""
-    from p2pledger.moved_paths import MODULES, NAMES
-
     old = module.removeprefix(_ROOT)
-    homes = MODULES.get(old, ())
+    homes = homes_of(old)
     names = set(vars(sys.modules[module]))
     for home in homes:
         defined = vars(importlib.import_module(_ROOT + home))
         names.update(defined.get("__all__", defined))
-    names.update(name for where, _, name in (path.rpartition(".") for path in NAMES) if where in (old, *homes))
+    renamed = (path.rpartition(".") for path in moved_paths().names)
+    names.update(name for where, _, name in renamed if where in (old, *homes))
     return sorted(name for name in names if not name.startswith("_") and not _is_submodule(module, name))
 
 
 class OldModules:
-    """The finder and loader of old module paths. Python asks it only after every other finder has failed."""
+    """The finder and loader of old module paths. It is asked only about paths that have no source file."""
 
     def find_spec(self, name: str) -> ModuleSpec | None:
         """Return the spec of a forwarding module if `name` is an old path, and None otherwise."""
-        from p2pledger.moved_paths import MODULES
-
         old = name.removeprefix(_ROOT)
-        if old == name or old not in MODULES:
+        if old == name or not (old in moved_paths().modules or homes_of(old)):
             return None
-        is_package = any(other.startswith(f"{old}.") for other in MODULES)
+        is_package = _was_package(old)
         return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]  # importlib.abc is slow to import
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
@@ -94,10 +141,14 @@ class OldModules:
 
     def get_code(self, name: str) -> CodeType:
         """Return code that runs the new module as a script, so that `python -m OLD.PATH` keeps working."""
-        from p2pledger.moved_paths import MODULES
-
-        homes = MODULES[name.removeprefix(_ROOT)]
+        homes = homes_of(name.removeprefix(_ROOT))
         if not homes:
             raise ImportError(f"{name} is no longer part of p2pledger", name=name)
         source = f"import runpy; runpy.run_module({_ROOT + homes[0]!r}, run_name='__main__', alter_sys=True)"
         return compile(source, f"<{name}>", "exec")
+
+    def get_resource_reader(self, name: str) -> object:
+        """Let `importlib.resources.files` find the data files of a package that has moved."""
+        homes = homes_of(name.removeprefix(_ROOT))
+        spec = _spec_of(homes[0]) if homes else None
+        return spec and spec.loader.get_resource_reader(spec.name)  # type: ignore[union-attr]

@@ -1,4 +1,4 @@
-"""The built-in tables as the constants that release 0.4.0 had. Only its import paths lead here (`moved_paths.py`)."""
+"""The built-in tables as the constants that release 0.4.0 had. Only its import paths lead here (`moved.py`)."""
 
 import msgspec
 

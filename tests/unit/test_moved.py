@@ -5,13 +5,24 @@ import pkgutil
 import subprocess
 import sys
 import warnings
+from importlib.resources import files
+from pathlib import Path
 
 import pytest
 
+import p2pledger
 from p2pledger.health import registry
 from p2pledger.health.records import batches
-from p2pledger.moved_paths import MODULES, NAMES
+from p2pledger.moved import homes_of, moved_paths
 from p2pledger.wallet.keyring import Wallet
+
+RELEASED = Path(__file__).with_name("released_modules.txt").read_text().split()
+"""Every module path that release 0.4.0 or a later one could import. Never remove a line."""
+
+
+@pytest.fixture(scope="module")
+def old_modules():
+    return {old: homes for old in (*RELEASED, *moved_paths().modules) if (homes := homes_of(old))}
 
 
 def module(path):
@@ -26,24 +37,37 @@ def star_import(path):
     return names
 
 
-def test_every_old_module_gives_all_that_its_new_module_defines():
-    for old, homes in MODULES.items():
+@pytest.mark.slow
+def test_every_released_module_path_imports():
+    lost = []
+    for path in RELEASED:
+        try:
+            for one in (path, *homes_of(path)):
+                module(one)
+        except ImportError as error:
+            lost.append(f"{path}: {error}")
+    assert len(RELEASED) > 2000
+    assert lost == [], "add rows to moved_paths.toml"
+
+
+def test_every_old_module_gives_all_that_its_new_module_defines(old_modules):
+    for old, homes in old_modules.items():
         names = star_import(old)
         for home in homes[:1]:
             defined = vars(module(home))
             for name in defined.get("__all__", defined):
                 value = defined[name]
-                is_module = f"{old}.{name}" in (home, *MODULES)  # A module has taken the name.
+                is_module = f"{old}.{name}" == home or f"{old}.{name}" in old_modules  # A module has taken the name.
                 is_public = not name.startswith("_") and not is_module
                 if is_public and getattr(value, "__module__", "") == f"p2pledger.{home}":
                     assert names[name] is value, f"{old}.{name}"
 
 
-def test_every_renamed_name_is_forwarded_under_each_released_path_of_its_module():
-    for old, new in NAMES.items():
+def test_every_renamed_name_is_forwarded_under_each_released_path_of_its_module(old_modules):
+    for old, new in moved_paths().names.items():
         where, _, name = old.rpartition(".")
         target = pkgutil.resolve_name(f"p2pledger.{new}")
-        for path in [path for path, homes in MODULES.items() if homes[:1] == (where,)] or [where]:
+        for path in [path for path, homes in old_modules.items() if homes[:1] == [where]] or [where]:
             with pytest.deprecated_call(match=f"p2pledger.{path}.{name} is now p2pledger.{new}"):
                 assert getattr(module(path), name) is target
 
@@ -53,6 +77,18 @@ def test_a_module_of_a_moved_package_is_imported_by_its_old_path():
         from p2pledger.client.wallet import keyring
 
         assert keyring.Wallet is Wallet
+
+
+def test_a_moved_package_keeps_its_data_files():
+    assert files("p2pledger.client.wallet").joinpath("bip39_english.txt").read_text().startswith("abandon")
+
+
+def test_the_folder_that_a_moved_package_left_behind_does_not_hide_it(tmp_path, monkeypatch):
+    (tmp_path / "catalogue" / "__pycache__").mkdir(parents=True)
+    monkeypatch.setattr(p2pledger, "__path__", [str(tmp_path), *p2pledger.__path__])
+    monkeypatch.delitem(sys.modules, "p2pledger.catalogue", raising=False)
+    with pytest.deprecated_call():
+        assert module("catalogue").Language.__name__ == "Language"
 
 
 def test_a_module_that_became_a_package_has_its_old_names_and_its_new_modules():
