@@ -10,7 +10,6 @@ loses all such locks as soon as it closes *any* descriptor of that file. So neve
 keeps its own descriptor open for as long as the environment.
 """
 
-import mmap
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,6 +24,7 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unavailable, UnusableStore
 from p2pledger.primitives.limits import FRAME_BYTES_MAX
+from p2pledger.storage.address_space import address_space
 from p2pledger.storage.files import make_folder, sync_folder
 
 if TYPE_CHECKING:
@@ -37,8 +37,6 @@ MAP_SIZE = 64 * 1024**3
 snapshots are open, and some always are. So it is large from the start (`address_space`), and always opened at no less
 than twice the size of the file.
 """
-_STORES = 4
-"""How many stores a node has mapped at once."""
 READERS_MAX = 1024
 """How many snapshots may be open at once."""
 SAFE_FLAGS = {"sync": True, "metasync": True, "writemap": False, "map_async": False, "lock": True, "readonly": False}
@@ -91,24 +89,6 @@ def _open_error(what: str, error: lmdb.Error | OSError) -> UnusableStore | Confi
     """Convert an error from opening a store. Only real damage is UnusableStore, so nobody discards an intact store."""
     kind = UnusableStore if isinstance(error, _DAMAGE) else ConfigError
     return kind(f"{what}: {error}")
-
-
-def address_space(folder: Path, least: int) -> int:
-    """Return the map size for each store: twice the size of the folder's disk, so that the disk fills up first.
-
-    If the kernel does not grant that much address space, return what it does grant, but at least `least`.
-    """
-    while not folder.exists():
-        folder = folder.parent
-    disk = os.statvfs(folder)
-    size = 2 * disk.f_blocks * disk.f_frsize
-    while size > least:
-        try:
-            mmap.mmap(-1, _STORES * size, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, 0).close()
-            return size
-        except (OSError, OverflowError):
-            size //= 2
-    return least
 
 
 class Environment:

@@ -1,4 +1,4 @@
-"""Read, write and erase files that only their owner may access. Writes are atomic.
+"""Read, write and erase files, most of which only their owner may access. Reads are bounded, and writes are atomic.
 
 A secret file is refused before any of it is read if it is a symbolic link, has another owner, or is accessible to other
 users.
@@ -11,7 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
+from p2pledger.primitives.text import text_of
 
+TEXT_BYTES_MAX = 64 * 1024
 _NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # O_NONBLOCK: a FIFO in its place must not hang us
 _READ_ONLY_ADVICE = "if a systemd unit runs this, add the folder to its ReadWritePaths="
@@ -192,3 +194,42 @@ def erase_private(path: Path) -> None:
     except OSError as error:
         raise StoreError(f"{path} cannot be erased: {error.strerror}") from error
     sync_folder(path.parent)
+
+
+def read_bounded(path: Path, bytes_max: int) -> bytes:
+    """Read a file. Raises FileNotFoundError, or InvalidInput if it is unreadable or longer than `bytes_max`."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(bytes_max + 1)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
+    if len(data) > bytes_max:
+        raise InvalidInput(f"{path} is longer than {bytes_max} bytes")
+    return data
+
+
+def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
+    """Create a file atomically and durably. It never replaces one, so keys cannot be overwritten by accident.
+
+    Raises InvalidInput if the path exists or cannot be written.
+    """
+    try:
+        create_new(path, data, mode)
+    except StoreError as error:
+        raise InvalidInput(str(error)) from error
+
+
+def replace_file(path: Path, data: bytes) -> None:
+    """Create or replace a private file atomically and durably. Raises StoreError."""
+    put_private(path, data)
+    sync_folder(path.parent)
+
+
+def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX, errors: str = "strict") -> str:
+    """Read a user's text file, in any encoding that `text_of` accepts. Raises InvalidInput, mentioning the file."""
+    try:
+        return text_of(read_bounded(path, bytes_max), str(path), bytes_max, errors)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error

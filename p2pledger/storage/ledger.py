@@ -41,12 +41,12 @@ from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, NodeId
+from p2pledger.storage.address_space import address_space
 from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, committed_record, height_key
 from p2pledger.storage.environment import (
     MAP_SIZE,
     META,
     Environment,
-    address_space,
     copied,
     decoded,
     failed,

@@ -43,12 +43,19 @@ from p2pledger.node.home.layout import KEY_NAMES, NODE_KEY_NAMES, ORGANISATION_K
 from p2pledger.node.keys.hsm import token_key
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey, Ed25519Signer, SigningKey
-from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
+from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import NodeId, Signature, ValidatorId
-from p2pledger.primitives.text import text_of
 from p2pledger.storage.address_book import read_address_book
-from p2pledger.storage.environment import address_space
-from p2pledger.storage.files import create_new, make_folder, put_private, read_private, sync_folder
+from p2pledger.storage.address_space import address_space
+from p2pledger.storage.files import (
+    TEXT_BYTES_MAX,
+    make_folder,
+    read_bounded,
+    read_private,
+    read_text,
+    replace_file,
+    write_new,
+)
 
 __all__ = [
     "KEY_NAMES",
@@ -70,6 +77,7 @@ __all__ = [
     "load_seed",
     "read_bounded",
     "read_text",
+    "replace_file",
     "write_keys",
     "write_new",
 ]
@@ -507,37 +515,6 @@ def check_founding(signed: SignedGenesis) -> VerifiedGenesis:
     return VerifiedGenesis(signed)
 
 
-def read_bounded(path: Path, bytes_max: int) -> bytes:
-    """Read a file. Raises FileNotFoundError, or InvalidInput if it is unreadable or longer than `bytes_max`."""
-    try:
-        with path.open("rb") as file:
-            data = file.read(bytes_max + 1)
-    except FileNotFoundError:
-        raise
-    except OSError as error:
-        raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
-    if len(data) > bytes_max:
-        raise InvalidInput(f"{path} is longer than {bytes_max} bytes")
-    return data
-
-
-def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
-    """Create a file atomically and durably. It never replaces one, so keys cannot be overwritten by accident.
-
-    Raises InvalidInput if the path exists or cannot be written.
-    """
-    try:
-        create_new(path, data, mode)
-    except StoreError as error:
-        raise InvalidInput(str(error)) from error
-
-
-def replace_file(path: Path, data: bytes) -> None:
-    """Create or replace a private file atomically and durably. Raises StoreError."""
-    put_private(path, data)
-    sync_folder(path.parent)
-
-
 def write_keys(layout: Layout, keys: MemberKeys) -> None:
     """Write each seed to its own file. Raises InvalidInput if a key file already exists."""
     make_folder(layout.keys)
@@ -551,14 +528,3 @@ def write_node_keys(layout: Layout, consensus: SigningKey, node: SigningKey) -> 
     make_folder(layout.keys)
     for name, key in (("consensus", consensus), ("node", node)):
         write_new(layout.key(name), key.seed.hex().encode() + b"\n", 0o600)
-
-
-TEXT_BYTES_MAX = 64 * 1024
-
-
-def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX, errors: str = "strict") -> str:
-    """Read a user's text file, in any encoding that `text_of` accepts. Raises InvalidInput, mentioning the file."""
-    try:
-        return text_of(read_bounded(path, bytes_max), str(path), bytes_max, errors)
-    except FileNotFoundError as error:
-        raise InvalidInput(f"{path} does not exist") from error
