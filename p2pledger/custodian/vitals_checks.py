@@ -8,7 +8,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.node.home.home import Home
-from p2pledger.vitals.senders import OPEN_PORT
+from p2pledger.node.home.layout import OPEN_PORT
 
 _UNFILED_DAYS_MAX = 7
 """Well within the 30 days in which an erasure is decided."""

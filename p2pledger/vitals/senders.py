@@ -5,11 +5,9 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
 
 from p2pledger.node.config import Address
+from p2pledger.node.home.layout import OPEN_PORT
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.storage.files import put_private
-
-OPEN_PORT = "open-port"
-"""A file in the collector's folder. It exists if the collector last started with a port that is open to anybody."""
 
 
 @dataclass(frozen=True, slots=True)

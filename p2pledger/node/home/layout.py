@@ -11,6 +11,8 @@ has replaced the key named "account".
 NODE_KEY_NAMES = ("consensus", "node")
 ORGANISATION_KEY_NAMES = ("account", "box")
 KEY_NAMES = (*NODE_KEY_NAMES, *ORGANISATION_KEY_NAMES)
+OPEN_PORT = "open-port"
+"""A file in `Layout.vitals`. It exists if the collector last started with a port that is open to anybody."""
 
 
 @dataclass(frozen=True, slots=True)
