@@ -17,7 +17,7 @@ from p2pledger.primitives.ids import Height
 _KINDS: Mapping[str, TransactionKind] = {
     "health.access": "access",
     "health.consent": "consent",
-    "health.enrolment.paper_policy": "governance",
+    "health.enrolment.policy": "governance",
     "health.enrolment.paper": "consent",
     "health.enrolment": "identity",
     "health.identity.membership": "governance",
