@@ -1,18 +1,12 @@
-"""Create a patient with some history for the portal's demo (`front_door.py`) and its tests."""
+"""Create a patient with some history for the portal's demo (`front_door.py`)."""
 
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.erasure import EraseLetter
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.erasure_letters import ErasureLetters
-from p2pledger.demo.cluster import ProcessFailed
-from p2pledger.demo.keys import generate_threshold_key
-from p2pledger.demo.participants import A, B, DemoStage, all_clients, client_of, enter, now_ms
-from p2pledger.demo.records import ingest
+from p2pledger.demo.participants import DemoStage, client_of, enter, now_ms
 from p2pledger.demo.staff import tables_of
 from p2pledger.health.identity.credentials import Group
 from p2pledger.portal.names import sign_names
@@ -29,23 +23,6 @@ from p2pledger.wallet.keyring import Wallet
 DOCTOR = "Dr Anna Keller"
 REASON = "unconscious after a fall"
 PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
-
-
-async def live_story(stage: DemoStage, number: str | None = None) -> Wallet:
-    """Create a demo patient with some history, and return the patient's wallet.
-
-    The history has an allowed read, a denied request, an emergency access and an erasure request.
-    """
-    await stage.cluster.wait_ready()
-    async with all_clients(stage):
-        await generate_threshold_key(stage)
-        stage.narrator.step(3, "A patient and a doctor are registered")
-        wallet = Wallet.create(stage.folder / "wallets" / "patient", None)
-        stage.patient[A] = wallet.at(stage.organisations[A].organisation)
-        await enter(stage, stage.patient[A], "patient", A)
-        await add_doctor(stage, B)
-        await add_history(stage, await ingest(stage, number), A, B)
-    return wallet
 
 
 async def add_doctor(stage: DemoStage, member: str) -> None:
@@ -102,20 +79,3 @@ async def add_history(stage: DemoStage, manifest: Manifest, hospital: str, emplo
         await stage.submit(own, letter.request("patient"))
         (erasure,) = await own.erasures(patient.did)
         ErasureLetters(tables_of(stage, hospital), custodian).keep(erasure, letter.sealed(custodian.box.public))
-
-
-@contextmanager
-def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
-    """Run `p2pledger portal serve`, and yield its URLs by audience. Raises ProcessFailed."""
-    nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
-    options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes, *more]
-    command = [sys.executable, "-m", "p2pledger", "portal", "serve", f"--home={stage.cluster.homes[A]}", *options]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
-        assert process.stderr is not None
-        try:
-            lines = [process.stderr.readline().strip() for _ in range(3)]
-            if not all(": http" in line for line in lines):
-                raise ProcessFailed(f"the portal did not start: {' '.join(lines)}")
-            yield dict(line.split(": ", 1) for line in lines)
-        finally:
-            process.kill()

@@ -32,7 +32,7 @@ async def ingest(stage: DemoStage, number: str | None = None) -> Manifest:
     bulk = await _sealed_bulk(stage)
     async with trio.open_nursery() as nursery:
         for prepared in (*bundles.values(), *bulk):
-            nursery.start_soon(_keep, stage, prepared)
+            nursery.start_soon(store_batch, stage, prepared)
     for name, prepared in bundles.items():
         await stage.submit(stage.clients[A], prepared.operation)
         narrator.check(
@@ -74,16 +74,6 @@ def _sealed_bundle(stage: DemoStage, name: str, bundle: bytes, patient: Patient)
         )
 
 
-async def add_bundle(stage: DemoStage, hospital: str, bundle: bytes) -> None:
-    """Add a Bundle to the main patient's chart at a hospital."""
-    assert stage.joint_key is not None, "the threshold key must exist before the first record"
-    capsules = Capsules.to_key(stage.joint_key.key, stage.cluster.founding.chain)
-    context = IngestContext(stage.organisations[hospital].custodian, capsules=capsules)
-    prepared = prepare_bundle(bundle, context, stage.patient[hospital].patient)
-    await _keep(stage, prepared, hospital)
-    await stage.submit(stage.clients[hospital], prepared.operation)
-
-
 async def _another_patient(stage: DemoStage, name: str) -> Patient:
     """Register a patient at hospital A who plays no further part."""
     wallet = Wallet.create(stage.folder / "wallets" / f"{name}.key", None)
@@ -121,7 +111,7 @@ def _patient_ids(ndjson: bytes) -> list[str]:
     return [json.loads(line)["id"] for line in ndjson.splitlines() if line.strip()]
 
 
-async def _keep(stage: DemoStage, prepared: PreparedBatch, hospital: str = A) -> None:
+async def store_batch(stage: DemoStage, prepared: PreparedBatch, hospital: str = A) -> None:
     """Store a record batch in the vault. It must be durable before the chain commits to it."""
     batch = (prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
     await trio.to_thread.run_sync(stage.vault(hospital).put_batch, *batch)

@@ -8,12 +8,13 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Playwright, expect, sync_playwright
 
-from p2pledger.demo.portal import PARAMETERS, live_story, served_pages
+from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.reference.patients import accept_unclassified_samples
 from p2pledger.demo.reference.region import Plan
 from p2pledger.wallet.keyring import Wallet
 from tests.browser import browsers
 from tests.browser.browsers import PATIENCE_MS
+from tests.browser.demo_steps import live_story, served_pages
 from tests.browser.visitor import Visitor
 from tests.browser.world import World, run, world_in
 

@@ -22,20 +22,13 @@ from playwright.sync_api import Browser, expect
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import free_port
 from p2pledger.demo.participants import MEMBERS, A, B
-from p2pledger.demo.portal import PARAMETERS, REASON, live_story
+from p2pledger.demo.portal import PARAMETERS, REASON
 from p2pledger.demo.service import vault_service
-from p2pledger.demo.staff import (
-    OFFICER,
-    OPERATOR,
-    PATIENT_NUMBER,
-    PRACTITIONER,
-    allow_allergies,
-    key_setting,
-    served_consoles,
-)
+from p2pledger.demo.staff import OFFICER, OPERATOR, PATIENT_NUMBER, PRACTITIONER
 from p2pledger.portal.names import read_names
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from tests.browser.browsers import FIREFOX_UNCONNECTED, PATIENCE_MS, visitor_at
+from tests.browser.demo_steps import allow_allergies, key_setting, live_story, served_consoles
 from tests.browser.visitor import Visitor
 from tests.browser.world import World, run, stage_of
 from tests.unit.client.test_expiry import certificate_file

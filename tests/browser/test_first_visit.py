@@ -10,8 +10,8 @@ from playwright.sync_api import expect
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS, A
-from p2pledger.demo.portal import served_pages
 from tests.browser.conftest import Visit
+from tests.browser.demo_steps import served_pages
 from tests.browser.world import World, run, stage_of
 
 pytestmark = pytest.mark.pages

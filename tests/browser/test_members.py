@@ -9,8 +9,9 @@ import pytest
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS
-from p2pledger.demo.portal import PARAMETERS, served_pages
+from p2pledger.demo.portal import PARAMETERS
 from tests.browser.conftest import Visit
+from tests.browser.demo_steps import served_pages
 from tests.browser.world import World, run, stage_of
 from tests.node.governed import start_governed
 from tests.node.terminal import Terminal

@@ -5,11 +5,12 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.participants import A, B
-from p2pledger.demo.portal import DOCTOR, served_pages
+from p2pledger.demo.portal import DOCTOR
 from p2pledger.demo.service import vault_service
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
 from tests.browser.demo import can_use_anywhere
+from tests.browser.demo_steps import served_pages
 from tests.browser.processes import served
 from tests.browser.world import World, run
 from tests.unit.client.test_expiry import certificate_file

@@ -18,7 +18,7 @@ from p2pledger.custodian.service.reader_notes import TABLE as NOTES
 from p2pledger.custodian.service.staff_credentials import personal_group
 from p2pledger.demo.participants import A, B, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
-from p2pledger.demo.records import add_bundle, bundle_of
+from p2pledger.demo.records import bundle_of
 from p2pledger.demo.reference.region import Plan
 from p2pledger.demo.staff import tables_of
 from p2pledger.health import state_keys
@@ -36,6 +36,7 @@ from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, i
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser import charts
 from tests.browser.conftest import Visit
+from tests.browser.demo_steps import add_bundle
 from tests.browser.visitor import PASSWORD, Visitor
 from tests.browser.world import World, run, world_in
 from tests.node.governed import start_governed
